@@ -3,27 +3,24 @@ import type { Edit, Mutant } from "../mutant.ts";
 
 const bug = (name: string, title: string, edit: Edit): Mutant => ({
   name: `minio.${name}`,
-  test: ["s3/minio-extensions", title],
+  test: ["s3/minio-guards", title],
   edits: [edit],
 });
 
 export const minioMutants: readonly Mutant[] = [
-  bug("extension-ignored", "an extension that Cairn lacks", [
-    'name.startsWith("x-minio-")',
-    "false",
-  ]),
-  bug("listing-shows-metadata", "listings and reads show", [
+  bug("extension-ignored", "unless its route honours it", ['name.startsWith("x-minio-")', "false"]),
+  bug("listing-shows-metadata", "a listing shows the tags", [
     'if («!permissions.allows({ action: "GetObject", ...named })») return tagsXml',
     "false",
   ]),
-  bug("force-unauthorised", "removes every version at", [
+  bug("force-unauthorised", "takes no neighbour", [
     'permissions.require({ action: "DeleteObject", key, versionId });',
     ";",
   ]),
-  bug("force-takes-neighbours", "removes every version at", [
-    "isOneKey && key !== prefix",
-    "false",
+  bug("force-takes-neighbours", "takes no neighbour", ["isOneKey && key !== prefix", "false"]),
+  bug("acls-stay-on", "a public ACL opens nothing", [
+    "services.minio?.ignoresAcls !== true",
+    "true",
   ]),
-  bug("acls-stay-on", "public ACLs are in force", ["services.minio?.ignoresAcls !== true", "true"]),
-  bug("force-unsigned", "must be signed", ['signed?.split(";").includes(FORCE_HEADER)', "true"]),
+  bug("force-unsigned", "only if it signs", ['signed?.split(";").includes(FORCE_HEADER)', "true"]),
 ];
