@@ -32,6 +32,8 @@ tokens:
 s3:
   # A Secret with the keys `access-key` and `secret-key`.
   secretName: ""
+  # A Secret with the key `identities.yaml`, which declares users, groups and policies.
+  identitiesSecretName: ""
   # For example [uploads, "assets:public", "records:versioned:audited"].
   buckets: []
 

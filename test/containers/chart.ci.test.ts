@@ -15,7 +15,7 @@ type Resource = Record<string, any>;
 const helmTest = test.skipIf(Bun.which("helm") === null);
 const EVERYTHING = [
   "tokens.admin=true,console.enabled=true,nbd.enabled=true,zones.enabled=true",
-  "s3.secretName=key,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
+  "s3.secretName=key,s3.identitiesSecretName=users,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
   "tls.secretName=tls,tls.clientCaPorts={admin,nbd},config.s3.gcGraceMs=604800000",
   "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,restore.enabled=true",
   "monitoring.podMonitor=true,monitoring.rules=true,monitoring.dashboard=true",

@@ -8,7 +8,7 @@ import aws4 from "aws4";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { Ready } from "../node/up-bench.ts";
 
-export type Keys = { readonly accessKey: string; readonly secretKey: string };
+export type Keys = { readonly accessKey: string; readonly secretKey: string; readonly token?: string };
 type Up = { readonly ready: Ready };
 
 /** The SDK leaves this algorithm to its user. */
@@ -65,7 +65,7 @@ export type Raw = {
   body: string | Uint8Array;
 };
 
-export type Unsigned = Partial<Raw> & Pick<Raw, "method" | "path"> & { signQuery?: boolean };
+export type Unsigned = Partial<Raw> & Pick<Raw, "method" | "path"> & { signQuery?: boolean; service?: string };
 
 /** Signed by `aws4`, which shares no code with the gateway. */
 export function signRaw(url: string, keys: Keys, request: Unsigned): Raw {
@@ -77,10 +77,10 @@ export function signRaw(url: string, keys: Keys, request: Unsigned): Raw {
       host,
       headers: { ...headers },
       body: typeof body === "string" ? body : Buffer.from(body),
-      service: "s3",
+      service: request.service ?? "s3",
       region: "us-east-1",
     },
-    { accessKeyId: keys.accessKey, secretAccessKey: keys.secretKey },
+    { accessKeyId: keys.accessKey, secretAccessKey: keys.secretKey, sessionToken: keys.token },
   );
   const sent = Object.entries(signed.headers ?? {}).map(([k, v]) => [k.toLowerCase(), String(v)]);
   return { ...request, host, body, path: signed.path ?? "", headers: Object.fromEntries(sent) };

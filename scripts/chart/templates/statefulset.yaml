@@ -120,6 +120,9 @@ spec:
             # These settings go with an empty variable. Tokens and TLS go through CAIRN_CONFIG.
             {{ include "cairn.setting" (list "CAIRN_S3_ACCESS_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/access-key") }}
             {{ include "cairn.setting" (list "CAIRN_S3_SECRET_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/secret-key") }}
+            {{- if .Values.s3.identitiesSecretName }}
+            - { name: CAIRN_S3_IDENTITIES_FILE, value: /etc/cairn-identities/identities.yaml }
+            {{- end }}
             {{ include "cairn.setting" (list "CAIRN_CONSOLE" .Values.console.enabled "1") }}
             - { name: CAIRN_S3_BUCKETS, value: {{ join "," .Values.s3.buckets | quote }} }
             - { name: CAIRN_DATA_DIRS, value: {{ join "," $dataDirs | quote }} }
@@ -180,6 +183,9 @@ spec:
             {{- if .Values.s3.secretName }}
             - { name: s3, mountPath: /etc/cairn-s3, readOnly: true }
             {{- end }}
+            {{- if .Values.s3.identitiesSecretName }}
+            - { name: identities, mountPath: /etc/cairn-identities, readOnly: true }
+            {{- end }}
             {{- range .Values.dataDisks }}
             - { name: {{ .name }}, mountPath: /disks/{{ .name }} }
             {{- end }}
@@ -199,6 +205,10 @@ spec:
         {{- end }}
         {{- with .Values.s3.secretName }}
         - name: s3
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with .Values.s3.identitiesSecretName }}
+        - name: identities
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
         {{- end }}
         {{- if and .Values.restore.enabled .Values.backup.claimName }}

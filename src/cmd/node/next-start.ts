@@ -5,6 +5,7 @@ import type { StartInputs } from "../../engine/node/daemon/next-start.ts";
 import type { StartSettings } from "../../engine/node/join/settings.ts";
 import { singleSettings } from "../../engine/node/join/single.ts";
 import { CONFIG_LIMIT, readTextSync } from "../../engine/node/os/read-whole.ts";
+import type { Presets } from "../../engine/s3/admin/presets.ts";
 import { readS3Presets, startSettingsOf } from "./start-options.ts";
 
 /** Whether a file can be read again. A pipe cannot, and a process that has dropped root may have lost access. */
@@ -19,12 +20,17 @@ function canReadAgain(path: string | undefined): boolean {
 export async function previewNextStart(
   options: Parameters<typeof readS3Presets>[0],
   settings: StartSettings,
-  readOthers?: () => Promise<unknown>,
+  readOthers?: () => Promise<{ readonly presets: Presets }>,
 ): Promise<StartInputs> {
-  const files = [options.config, options["s3-access-key-file"], options["s3-secret-key-file"]];
+  const files = [
+    options.config,
+    options["s3-access-key-file"],
+    options["s3-secret-key-file"],
+    options["s3-identities-file"],
+  ];
   const readAgain = async (): Promise<StartSettings> => {
     const given = await startSettingsOf(options);
-    await (readOthers?.() ?? readS3Presets(options));
+    await readS3Presets(options, (await readOthers?.())?.presets);
     return given.isSingle ? singleSettings(given, null) : given;
   };
   const isReadable = (await readOthers?.().catch(() => null)) !== null;

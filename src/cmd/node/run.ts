@@ -53,7 +53,7 @@ export const nodeRun = command({
   finishesUnread: true,
   summary: "Run a node in the foreground",
   details:
-    "With --single, or with --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN, CAIRN_LOG_TOKEN and CAIRN_S3_SECRET_KEY take the values themselves. Settings are written into config.toml, and stay there until an empty option removes them. An empty variable does that too, except to tokens, TLS and --listen.",
+    "With --single, or with --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN, CAIRN_LOG_TOKEN, CAIRN_S3_SECRET_KEY and CAIRN_S3_IDENTITIES take the values themselves. Settings are written into config.toml, and stay there until an empty option removes them. An empty variable does that too, except to tokens, TLS and --listen.",
   args: [],
   options: runOptions,
   errors: [
@@ -97,7 +97,7 @@ export async function runNode(
   void Promise.race([stdinEnd, whenAborted(ctx.signal)]).then(() => stop.abort());
   try {
     const given = await startSettingsOf(ctx.options);
-    const presets = server?.presets ?? (await readS3Presets(ctx.options));
+    const presets = await readS3Presets(ctx.options, server?.presets);
     becomeOwnerOf(given.dir, process.execPath);
     const secrets: (string | null)[] = [];
     const events = new EventLog({

@@ -99,6 +99,11 @@ export const startOptions = [
     "NAME[:WORD…],…",
     "buckets that the node creates; the words are public, versioned, audited and cors; once you use public or cors, you cannot downgrade to 0.4.0",
   ),
+  text(
+    "s3-identities-file",
+    "FILE",
+    "users, groups, policies and service accounts that the node creates, in YAML or JSON; once you use it, you cannot downgrade to 0.6.0",
+  ),
   text("config", "FILE", "further settings, as in config.toml"),
 ] as const;
 
@@ -278,10 +283,28 @@ export function wantsConsole({ console, single }: Options, { values }: StartSett
   return console || (single && !isNamed);
 }
 
-/** The S3 key and buckets to create at startup, or undefined if there are none. Throws BAD_OPTION. */
-export async function readS3Presets(options: Options): Promise<Presets | undefined> {
+/** The S3 key, buckets and identities to create at startup, or undefined without any. Throws BAD_OPTION. */
+export async function readS3Presets(
+  options: Options,
+  ofServer?: Presets,
+): Promise<Presets | undefined> {
+  const presets = ofServer ?? (await readKeyAndBuckets(options));
+  const file = options["s3-identities-file"];
+  const { CONFIG_LIMIT, readText } = await import("../../engine/node/os/read-whole.ts");
+  const text = file
+    ? await readText(file, CONFIG_LIMIT).catch((cause: Error) => {
+        throw new EngineError("BAD_OPTION", `--s3-identities-file: ${cause.message}`, { cause });
+      })
+    : process.env["CAIRN_S3_IDENTITIES"];
+  if (!text?.trim()) return presets;
+  const { parseIdentities } = await import("../../engine/s3/identity/settings.ts");
+  const identities = parseIdentities(text, presets?.key?.accessKey);
+  return { key: null, buckets: [], ...presets, identities };
+}
+
+async function readKeyAndBuckets(options: Options): Promise<Presets | undefined> {
   const { KEY_FILE_LIMIT, readText } = await import("../../engine/node/os/read-whole.ts");
-  const { credentialsIn } = await import("../../engine/s3/admin/keys.ts");
+  const { credentialsIn } = await import("../../engine/s3/identity/credentials.ts");
   const { parseBuckets } = await import("../../engine/s3/admin/presets.ts");
   const read = async (file?: string, value?: string): Promise<string | undefined> =>
     (file ? await readText(file, KEY_FILE_LIMIT) : value)?.trim() || undefined;

@@ -2,18 +2,28 @@
  * `cairn s3 key`: create, update, list and revoke access keys, through a node's admin port.
  */
 
+import { randomBytes } from "node:crypto";
 import type { accessKey } from "../../engine/admin/answers.ts";
 import type { ReceivedJson } from "../../engine/admin/shape.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { readText, type SizeLimit } from "../../engine/node/os/read-whole.ts";
-import { command } from "../cli/spec.ts";
+import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/api/auth/keys.ts";
+import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
+import {
+  changeIdentities,
+  IDENTITY_ERRORS,
+  isDisabledBy,
+  namesText,
+  secretFrom,
+  secretOptions,
+  statusOptions,
+} from "./identity-options.ts";
+import { textOf } from "./settings.ts";
 
 const SECRET_VARIABLE = "CAIRN_S3_SECRET_KEY";
-const SECRET_FILE_LIMIT: SizeLimit = { of: "a secret", bytesMax: 1_024 };
 const RAISES_FORMAT = "raises the S3 rows to format 4. After that, you cannot downgrade to 0.3.0.";
 
 const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
@@ -23,17 +33,36 @@ const nameOption = { name: "name", type: "string", value: "TEXT" } as const;
 const grantsText = ({ grants }: { readonly grants: readonly string[] }): string =>
   grants.map(quoteIfUnsafe).join(" ");
 
-async function secretFrom(given: string | undefined, file: string | undefined): Promise<string> {
-  if (given !== undefined && file !== undefined)
-    throw new EngineError("USAGE", "--secret-key and --secret-key-file are mutually exclusive");
-  if (file !== undefined) {
-    const text = await readText(file, SECRET_FILE_LIMIT).catch((cause: unknown) => {
-      if (cause instanceof EngineError) throw cause;
-      throw new EngineError("NOT_FOUND", `cannot read the secret in ${file}`, { cause });
-    });
-    return text.replace(/\r?\n$/, "");
-  }
-  const secret = given ?? process.env[SECRET_VARIABLE];
+const accountOptions = [
+  {
+    name: "policy",
+    type: "string",
+    value: "FILE",
+    description: "a service account's inline policy, which narrows its parent's rights",
+  },
+  {
+    name: "expires",
+    type: "duration",
+    value: "DURATION",
+    isAge: true,
+    description: "how long from now a service account works",
+  },
+] as const;
+
+async function accountFields({
+  policy,
+  expires,
+}: Context<typeof accountOptions>["options"]): Promise<
+  Record<"policy" | "expires", string | undefined>
+> {
+  return {
+    policy: policy === undefined ? undefined : await textOf(policy),
+    expires: expires === undefined ? undefined : new Date(Date.now() + expires).toISOString(),
+  };
+}
+
+async function takenOverSecret(options: Parameters<typeof secretFrom>[0]): Promise<string> {
+  const secret = (await secretFrom(options)) ?? process.env[SECRET_VARIABLE];
   if (secret !== undefined) return secret;
   throw new EngineError(
     "USAGE",
@@ -55,23 +84,21 @@ export const keyCreate = command({
       value: "ID",
       description: "an existing access key to take over",
     },
+    ...secretOptions,
     {
-      name: "secret-key-file",
+      name: "parent",
+      spellings: ["user"],
       type: "string",
-      value: "FILE",
-      description: "the file that holds its secret",
+      value: "USER",
+      description: "make a service account, which has the rights of this user or key",
     },
-    {
-      name: "secret-key",
-      type: "string",
-      value: "SECRET",
-      description: "its secret; other users of the machine can see a command's options",
-    },
+    ...accountOptions,
   ],
-  errors: [...errors, "PAXOS_OUTCOME_UNKNOWN", "S3_CONFLICT", "NOT_FOUND", "INPUT_TOO_LARGE"],
+  errors: IDENTITY_ERRORS,
   examples: [
     "cairn s3 key create --grant 'docs/drafts/*:rwl'",
     "cairn s3 key create --name backups --json",
+    "cairn s3 key create --parent alice --expires 30d",
     "cairn s3 key create --access-key web-app --secret-key-file secret.txt --grant docs:rl",
   ],
   async run(ctx) {
@@ -83,7 +110,29 @@ export const keyCreate = command({
     } = ctx.options;
     if (accessKey === undefined && (given ?? file) !== undefined)
       throw new EngineError("USAGE", "a secret needs its --access-key");
-    const secretKey = accessKey === undefined ? undefined : await secretFrom(given, file);
+    const secretKey = accessKey === undefined ? undefined : await takenOverSecret(ctx.options);
+    const { parent, policy, expires } = ctx.options;
+    if (parent === undefined && (policy ?? expires) !== undefined)
+      throw new EngineError(
+        "USAGE",
+        "--policy and --expires are for a service account: give its --parent",
+      );
+    if (parent !== undefined) {
+      if (ctx.options.grant.length > 0)
+        throw new EngineError(
+          "USAGE",
+          "a service account has its parent's rights: narrow them with --policy",
+        );
+      const id = accessKey ?? makeCredentials(randomBytes(KEY_RANDOM_BYTES)).accessKey;
+      const account = { parent, name, secret: secretKey, ...(await accountFields(ctx.options)) };
+      const made = (
+        await changeIdentities(ctx, { serviceAccounts: { [id]: account } }, "absent")
+      ).get(id);
+      const text = made
+        ? `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${made}`
+        : `created ${id}`;
+      return ctx.answer({ accessKey: id, secretKey: made, name, parent }, text);
+    }
     const grants = ctx.options.grant.length > 0 ? ctx.options.grant : ["*:rwlda"];
     const cluster = await resolveCluster(ctx.cluster);
     const key =
@@ -107,17 +156,33 @@ export const keyCreate = command({
 
 export const keyUpdate = command({
   name: "s3 key update",
-  summary: "Replace the grants or the name of an access key",
+  summary: "Change the grants or the name of an access key, or a service account",
   details: `The key keeps its secret, and the change holds on every node at once. The first use ${RAISES_FORMAT}`,
   args: [{ name: "key", description: "the access key ID" }],
   options: [
     { ...grantOption, description: "what the key may do from now on, in place of all its grants" },
     { ...nameOption, description: "its new name; an empty one removes the name" },
+    ...accountOptions,
+    ...statusOptions,
   ],
-  errors: [...errors, "NOT_FOUND", "PAXOS_OUTCOME_UNKNOWN"],
+  errors: IDENTITY_ERRORS,
   examples: ["cairn s3 key update CK0123456789ABCDEF01 --grant docs:rl --grant 'docs/drafts/*:w'"],
   async run(ctx) {
     const { grant, name } = ctx.options;
+    const account = {
+      ...(await accountFields(ctx.options)),
+      isDisabled: isDisabledBy(ctx.options),
+    };
+    if (Object.values(account).some((value) => value !== undefined)) {
+      if (grant.length > 0) throw new EngineError("USAGE", "a service account has no grants");
+      const { key: accessKey } = ctx.args;
+      await changeIdentities(
+        ctx,
+        { serviceAccounts: { [accessKey]: { ...account, name } } },
+        "present",
+      );
+      return ctx.answer({ accessKey }, `updated ${accessKey}`);
+    }
     const body = { accessKey: ctx.args.key, grants: grant.length > 0 ? grant : undefined, name };
     const cluster = await resolveCluster(ctx.cluster);
     const key = await requestCluster(cluster, "POST /s3/update-key", ctx.timeoutMs, { body });
@@ -130,14 +195,17 @@ function stateOf({
   isRoot,
   isUnreadable,
   wasRoot,
+  identity,
 }: ReceivedJson<typeof accessKey>): string {
   if (isRevoked) return "revoked";
+  if (identity?.isDisabled) return "disabled";
+  if ((identity?.expiresMs ?? Number.POSITIVE_INFINITY) <= Date.now()) return "expired";
   return isRoot ? "root" : isUnreadable ? "unreadable" : wasRoot ? "old-root" : "active";
 }
 
 export const keyList = command({
   name: "s3 key list",
-  summary: "List the access keys and their grants",
+  summary: "List the access keys, with their grants, parents and policies",
   args: [],
   options: [],
   errors,
@@ -145,8 +213,19 @@ export const keyList = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     const { keys } = await requestCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
-    const rows = keys.map((key) => [key.accessKey, stateOf(key), grantsText(key), key.name ?? ""]);
-    const header = ["KEY", "STATE", "GRANTS", keys.some(({ name }) => name) ? "NAME" : ""];
+    const hasUsers = keys.some(({ identity }) => identity !== undefined);
+    const ofUsers = (...cells: string[]): string[] => (hasUsers ? cells : []);
+    const rows = keys.map(({ identity, ...key }) => [
+      ...[key.accessKey, stateOf({ ...key, identity }), grantsText(key)],
+      ...ofUsers(
+        identity?.parent ?? "",
+        identity?.inlinePolicy ? "(inline)" : namesText(identity?.policies ?? []),
+        namesText(identity?.groups ?? []),
+      ),
+      key.name ?? "",
+    ]);
+    const header = ["KEY", "STATE", "GRANTS", ...ofUsers("PARENT", "POLICIES", "GROUPS")];
+    header.push(keys.some(({ name }) => name) ? "NAME" : "");
     await ctx.answer(keys, formatTable([header, ...rows]));
   },
 });

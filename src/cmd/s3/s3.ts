@@ -7,6 +7,7 @@ import { bucketAudit } from "./audit/bucket.ts";
 import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
 import { s3Import } from "./import.ts";
+import { identityCommands } from "./identities.ts";
 import { keyCreate, keyList, keyRevoke, keyUpdate } from "./keys.ts";
 import {
   bucketCreate,
@@ -47,6 +48,7 @@ export const s3Commands: readonly CommandSpec[] = [
   keyList,
   keyUpdate,
   keyRevoke,
+  ...identityCommands,
   s3Status,
   s3Gc,
   s3Scrub,

@@ -58,7 +58,7 @@ function documentIn(body: Uint8Array, root: string, bucket: string): XmlElement 
   }
 }
 
-async function textOf(file: string): Promise<string> {
+export async function textOf(file: string): Promise<string> {
   const reading =
     file === "-"
       ? readStream(process.stdin, "stdin", SETTING_LIMIT)

@@ -456,7 +456,16 @@ export const s3Status = {
   ),
 };
 
+const identity = {
+  isDisabled: flag,
+  policies: texts,
+  groups: texts,
+  parent: orNull(text),
+  inlinePolicy: orNull(text),
+  expiresMs: orNull(uint),
+};
 export const accessKey = {
+  identity: optional(identity),
   accessKey: text,
   name: optional(text),
   grants: texts,

@@ -25,6 +25,7 @@ import {
   volumeSchema,
 } from "./answers.ts";
 import {
+  byName,
   flag,
   integer,
   list,
@@ -38,6 +39,7 @@ import {
   text,
   texts,
   uint,
+  uncheckedObject,
 } from "./shape.ts";
 
 export type RouteSpec = {
@@ -316,6 +318,18 @@ export const ROUTES = {
     ...S3_POST,
     body: { grants: texts, name: someText, accessKey: someText, secretKey: someText },
     answer: { accessKey: text, secretKey: text },
+  },
+  "GET /s3/identities": {
+    answer: {
+      groups: list({ name: text, isDisabled: flag, policies: texts, members: texts }),
+      policies: list({ name: text, isBuiltIn: flag, text, users: texts, groups: texts }),
+    },
+    answerBytesMax: 64 * MIB,
+  },
+  "POST /s3/identities": {
+    ...S3_POST,
+    body: { changes: uncheckedObject<object>(), expects: optional(oneOf("absent", "present")) },
+    answer: { secrets: byName(text) },
   },
   "POST /s3/update-key": {
     ...S3_POST,

@@ -21,7 +21,14 @@ const READ_TIMEOUT_MS = 8_000;
 const RETRY_MS = 1_000;
 
 export type Login = S3Credentials | { readonly token: string };
-type Session = S3Credentials & { readonly token: string | null; readonly grants: readonly Grant[] };
+export type OwnIdentity = Readonly<Record<"policies" | "groups", readonly string[]>> & {
+  readonly parent: string | null;
+};
+type Session = S3Credentials & {
+  readonly token: string | null;
+  readonly grants: readonly Grant[];
+  readonly identity: OwnIdentity | undefined;
+};
 export type ConsoleCall = UnsignedRequest &
   XhrOptions & { readonly timeoutMs?: number; onRetry?(): Promise<void> };
 
@@ -50,13 +57,13 @@ export async function signIn(login: Login, isKept: boolean): Promise<void> {
   const keys =
     "token" in login ? await callAdmin<S3Credentials>("access", undefined, token) : login;
   if (!isAccessKey(keys.accessKey)) throw new RequestFailure(403, "InvalidAccessKeyId");
-  const { grants } = await callS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
+  const { grants, identity } = await callS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
     ({ responseText }) => JSON.parse(responseText),
     // With the admin token, sign in even if the root key is deleted, so that keys can still be managed.
     (error: unknown) => (token === null ? Promise.reject(error) : { grants: [] }),
   );
   if (isKept) sessionStorage.setItem(STORED, JSON.stringify(login));
-  session.set({ accessKey: keys.accessKey, secretKey: keys.secretKey, token, grants });
+  session.set({ accessKey: keys.accessKey, secretKey: keys.secretKey, token, grants, identity });
 }
 
 export async function resumeSession(): Promise<void> {

@@ -6,7 +6,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { shellQuote } from "../../base/text.ts";
 import { type Grant, parseGrant, type S3Credentials } from "../../s3/api/auth/keys.ts";
-import { callAdmin, fetchAbout, requireSession } from "../api/session.ts";
+import { callAdmin, fetchAbout, type OwnIdentity, requireSession } from "../api/session.ts";
 import { Confirm, Dialog, DialogButton, dialog, type FormReader } from "../parts/dialog.tsx";
 import { Button, Copyable, Field, SafeText, Section, Table } from "../parts/elements.tsx";
 import { useLoad, usePages } from "../parts/state.ts";
@@ -30,6 +30,10 @@ type Key = {
   readonly grants: readonly string[];
   readonly isRoot: boolean;
   readonly isRevoked: boolean;
+  readonly identity?: OwnIdentity & {
+    readonly isDisabled: boolean;
+    readonly inlinePolicy: string | null;
+  };
 };
 
 const placeOf = ({ bucket, prefix }: Grant): string => (prefix ? `${bucket}/${prefix}*` : bucket);
@@ -44,13 +48,28 @@ function grantLine(grant: Grant): JSX.Element {
   );
 }
 
+/** Says where the rights of a user or a service account come from. */
+function identityLine({ parent, policies, groups }: OwnIdentity): JSX.Element {
+  const parts = [
+    parent === null ? "User" : `Service account of ${parent}`,
+    policies.length > 0 ? `policies: ${policies.join(", ")}` : [],
+    groups.length > 0 ? `groups: ${groups.join(", ")}` : [],
+  ];
+  return (
+    <p>
+      <SafeText text={parts.flat().join("; ")} />
+    </p>
+  );
+}
+
 export const Keys = (): JSX.Element => (requireSession().token === null ? <OwnKey /> : <AllKeys />);
 
 function OwnKey(): JSX.Element {
-  const { accessKey, grants } = requireSession();
+  const { accessKey, grants, identity } = requireSession();
   const hasAdminToken = useLoad(fetchAbout).value?.hasAdminToken ?? true;
   return (
     <Section title={`Your key, ${accessKey}`}>
+      {identity && identityLine(identity)}
       {grants.map(grantLine)}
       <p class="note">
         {hasAdminToken
@@ -75,13 +94,20 @@ function AllKeys(): JSX.Element {
         <SafeText text={key.isRoot ? "Root key" : (key.name ?? "Unnamed")} />
         <p class="muted">{key.accessKey}</p>
       </th>
-      <td>{key.grants.map(parseGrant).map(grantLine)}</td>
+      <td>
+        {key.identity && identityLine(key.identity)}
+        {key.identity?.inlinePolicy && <p class="muted">Narrowed by an inline policy</p>}
+        {key.identity?.isDisabled && <p class="muted">Disabled</p>}
+        {key.grants.map(parseGrant).map(grantLine)}
+      </td>
       <td class="actions">
         {!key.isRoot && (
           <>
-            <DialogButton label="Edit">
-              <KeyEditor old={key} />
-            </DialogButton>
+            {key.identity === undefined && (
+              <DialogButton label="Edit">
+                <KeyEditor old={key} />
+              </DialogButton>
+            )}
             <Confirm verb="Delete" title="Delete this key" isDanger action={() => revoke(key)}>
               {key.accessKey} and its shared links stop working at once. This cannot be undone.
             </Confirm>

@@ -41,6 +41,7 @@ import type { Reservations } from "../../operations/reservations.ts";
 import type { Zones } from "../../operations/zones.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
+import { changeIdentities, listIdentities } from "../../s3/admin/identities.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.ts";
 import { bucketNames, readUsage, setQuota } from "../../s3/admin/usage.ts";
 import { commit } from "../../s3/chunks/deps.ts";
@@ -342,6 +343,8 @@ const s3Handlers = (
   "GET /s3/keys": () => toPromise(listKeys(admin)),
   "POST /s3/keys": ({ body }) => toPromise(createKey(admin, body)),
   "POST /s3/add-key": ({ body }) => toPromise(createKey(admin, body)),
+  "GET /s3/identities": () => toPromise(listIdentities(admin)),
+  "POST /s3/identities": ({ body }) => toPromise(changeIdentities(admin, body)),
   "POST /s3/update-key": ({ body }) => toPromise(updateKey(admin, body)),
   "POST /s3/revoke": ({ body }) => toPromise(revokeKey(admin, body.accessKey)),
   "POST /s3/rotate-secret": ({ body }) => secret.rotate(admin.table, body.acceptsLoss === true),

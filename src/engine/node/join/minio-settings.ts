@@ -6,11 +6,11 @@
 import { existsSync, readdirSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { credentialsIn } from "../../s3/admin/keys.ts";
 import { type Presets, parseBuckets } from "../../s3/admin/presets.ts";
 import { REGION, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import type { MinioMode } from "../../s3/api/call.ts";
 import { isBucketName } from "../../s3/api/request.ts";
+import { credentialsIn } from "../../s3/identity/credentials.ts";
 import { CONFIG_FILE } from "../config/config.ts";
 import { WEBHOOK_VARIABLES, webhooksFromVariables } from "../config/webhook-config.ts";
 import { CLUSTER_FILE, FIXED_PORTS, RESTORE_FOLDER } from "../directory/cluster-folder.ts";

@@ -1,7 +1,6 @@
 /**
  * The admin routes behind `cairn s3 key`: list, create, update and revoke access keys.
  */
-import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import {
@@ -12,10 +11,12 @@ import {
   parseGrant,
   type S3Credentials,
 } from "../api/auth/keys.ts";
-import { OWNER_ID } from "../api/unsupported.ts";
 import { commit, readBarrier, scanPages } from "../chunks/deps.ts";
+import { credentialsIn, isLine } from "../identity/credentials.ts";
+import { isParentGone } from "../metadata/identities.ts";
 import {
   GRANT_COUNT_MAX,
+  type Identity,
   KEY_NAME_BYTES_MAX,
   keyParts,
   keyRow,
@@ -23,12 +24,6 @@ import {
   rowKeys,
 } from "../metadata/schema.ts";
 import type { S3Admin } from "./routes.ts";
-
-/** The shortest secret key, as in MinIO. */
-const SECRET_BYTES_MIN = 8;
-const SECRET_BYTES_MAX = 128;
-/** The author names in audit records for changes that no access key made. No key may have such a name. */
-const AUTHORS = [OWNER_ID, "lifecycle", "anonymous"];
 
 type Described = {
   readonly accessKey: string;
@@ -38,18 +33,14 @@ type Described = {
 type ListedKey = Described & {
   readonly isRoot: boolean;
   readonly isRevoked: boolean;
+  /** Present for a user or a service account. */
+  readonly identity: Identity | undefined;
 } & Record<"isUnreadable" | "wasRoot", true | undefined>;
 type Given<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | undefined };
 
 const usage = (text: string): EngineError => new EngineError("USAGE", text);
 const noKey = (accessKey: string): EngineError =>
   new EngineError("NOT_FOUND", `no access key ${JSON.stringify(accessKey)}`);
-
-function isLine(text: string, bytesMin: number, bytesMax: number): boolean {
-  if (/[\p{Cc}\p{Cs}]/u.test(text)) return false;
-  const { length } = utf8(text);
-  return length >= bytesMin && length <= bytesMax;
-}
 
 function checkDescription({ grants = [], name = "" }: Given<Described>): void {
   if (grants.length > GRANT_COUNT_MAX)
@@ -59,47 +50,48 @@ function checkDescription({ grants = [], name = "" }: Given<Described>): void {
     throw usage(`a key's name is one line of at most ${KEY_NAME_BYTES_MAX} bytes`);
 }
 
-/** Returns the validated credentials of a request, or null if the node is to generate them. */
-export function credentialsIn({
-  accessKey,
-  secretKey,
-}: Given<S3Credentials>): S3Credentials | null {
-  if (accessKey === undefined && secretKey === undefined) return null;
-  if (accessKey === undefined || secretKey === undefined)
-    throw usage("a key needs both its access key and its secret");
-  if (!isAccessKey(accessKey))
-    throw usage(
-      `invalid access key ${JSON.stringify(accessKey)}: expected at most 128 ASCII letters, digits and punctuation marks, without any of ,/*?`,
-    );
-  if (AUTHORS.includes(accessKey))
-    throw usage(`the access key ${accessKey} is reserved: audit records use that name`);
-  if (!isLine(secretKey, SECRET_BYTES_MIN, SECRET_BYTES_MAX))
-    throw usage(`a secret is one line of ${SECRET_BYTES_MIN} to ${SECRET_BYTES_MAX} bytes`);
-  return { accessKey, secretKey };
-}
-
 export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly ListedKey[] }> {
   const { deps } = admin.table;
   yield* readBarrier(deps);
   const keyring = admin.view.secret.isWrong() ? null : admin.keyring;
   const root = keyring?.root.accessKey;
   const oldRoots = new Set(keyring?.oldRootKeys());
-  const plain = { name: undefined, isUnreadable: undefined, wasRoot: undefined };
+  const plain = {
+    name: undefined,
+    isUnreadable: undefined,
+    wasRoot: undefined,
+    identity: undefined,
+  };
   const keys: ListedKey[] =
     root === undefined
       ? []
       : [{ accessKey: root, grants: [ALL_RIGHTS], isRoot: true, isRevoked: false, ...plain }];
+  const isOrphan = ({ parent, generation }: Identity): boolean =>
+    parent !== null &&
+    deps.read((rows) => isParentGone(rows.get(rowKeys.accessKey(parent), keyRow), generation));
   // biome-ignore lint/correctness/useYield: a page needs no waiting
   yield* scanPages(deps, prefixes.accessKey, function* (page) {
     for (const { key, value } of page) {
       const accessKey = keyParts.name(key);
       const row = keyRow.decode(value);
+      const identity = row.identity ?? undefined;
+      if (identity !== undefined && (row.isRevoked || isOrphan(identity))) continue;
       const name = row.name ?? undefined;
       const { grants, isRevoked } = row;
       const isUnreadable = (keyring?.isUnreadable(accessKey, row) ?? !isRevoked) || undefined;
       const wasRoot = oldRoots.has(accessKey) || undefined;
       if (accessKey === root) Object.assign(keys[0] ?? {}, { isRevoked });
-      else keys.push({ accessKey, name, grants, isRoot: false, isRevoked, isUnreadable, wasRoot });
+      else
+        keys.push({
+          accessKey,
+          name,
+          grants,
+          isRoot: false,
+          isRevoked,
+          isUnreadable,
+          wasRoot,
+          identity,
+        });
     }
   });
   return { keys };
@@ -145,7 +137,9 @@ export function* updateKey(
   // Check that the key exists first: the commit may upgrade the metadata format, which a typo must not
   // do.
   yield* readBarrier(table.deps);
-  read();
+  const parent = read().identity?.parent;
+  if (parent && grants !== undefined)
+    throw usage(`${accessKey} has the rights of ${parent}, and no grants of its own`);
   yield* table.commit({ kind: "update-key", accessKey, grants: grants ? [...grants] : null, name });
   const row = read();
   return { accessKey, name: row.name ?? undefined, grants: row.grants };

@@ -5,12 +5,12 @@
  */
 import { shellQuote } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
-import { ALL_RIGHTS } from "../api/auth/keys.ts";
+import { ALL_RIGHTS, PRESET_KEY_NAME } from "../api/auth/keys.ts";
 import { findBucket } from "../api/call.ts";
 import { type S3Deps, scanPages } from "../chunks/deps.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { keyParts, keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
-import { ACCESS_TRAITS, PRESET_KEY_NAME, type Presets, traitSetting } from "./presets.ts";
+import { ACCESS_TRAITS, type Presets, traitSetting } from "./presets.ts";
 
 /** The Compose file of 0.5.0 made this key with a published secret. */
 const SAMPLE_KEY = "developer";
@@ -30,11 +30,13 @@ export function* findStalePresets(
   deps: S3Deps,
   presets: Presets | undefined,
 ): Task<StalePresetReport> {
-  const { key = null, buckets = [] } = presets ?? {};
+  const { key = null, buckets = [], identities } = presets ?? {};
   const named = new Set(
     buckets.flatMap(({ name, traits }) => traits.map((each) => `${each} ${name}`)),
   );
   if (key !== null) named.add(`key ${key.accessKey}`);
+  for (const name of Object.keys({ ...identities?.users, ...identities?.serviceAccounts }))
+    named.add(`key ${name}`);
   const current = key && deps.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
   const leftovers: StalePreset[] = [];
   const scan = (
@@ -62,14 +64,14 @@ function keyFromSettings(
   value: Uint8Array,
   successorMs: number | null,
 ): StalePreset[] {
-  const { name, grants, createdMs, isRevoked } = keyRow.decode(value);
+  const { name, grants, createdMs, isRevoked, identity } = keyRow.decode(value);
   const looksPreset =
     name === null && grants.includes(ALL_RIGHTS) && !GENERATED_KEY.test(accessKey);
   const isLikely = looksPreset && (createdMs < (successorMs ?? 0) || accessKey === SAMPLE_KEY);
-  if (isRevoked || !(isLikely || name === PRESET_KEY_NAME)) return [];
+  if (isRevoked || identity?.isDisabled || !(isLikely || name === PRESET_KEY_NAME)) return [];
   const word = `${accessKey.startsWith("-") ? "-- " : ""}${shellQuote(accessKey)}`;
   const caution =
-    successorMs === null
+    successorMs === null && identity === null
       ? "the settings name no key now: if CAIRN_S3_ACCESS_KEY or its option is empty by mistake, set it again. If no application uses the key, "
       : "";
   return [

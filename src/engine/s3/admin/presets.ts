@@ -6,17 +6,25 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { hasAccessBlock } from "../api/access/settings.ts";
 import { newAuditKey } from "../api/audit/keys.ts";
-import { ALL_RIGHTS, KEY_RANDOM_BYTES, type S3Credentials } from "../api/auth/keys.ts";
+import {
+  ALL_RIGHTS,
+  KEY_RANDOM_BYTES,
+  PRESET_KEY_NAME,
+  type S3Credentials,
+} from "../api/auth/keys.ts";
 import { OPEN_CORS } from "../api/buckets/cors.ts";
 import { findBucket } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
 import { auditOf } from "../audit/trail.ts";
 import { readBarrier } from "../chunks/deps.ts";
+import { applyDeclaration, type Declaration } from "../identity/declaration.ts";
+import { editIdentities } from "../identity/edit.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { finalizedS3Format, PRESET_FORMAT, s3FormatOf } from "../metadata/format.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { type Bucket, keyRow, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
+import { editorOf } from "./identities.ts";
 import { createKey, listKeys } from "./keys.ts";
 import type { S3Admin } from "./routes.ts";
 
@@ -24,8 +32,6 @@ import type { S3Admin } from "./routes.ts";
 export const ACCESS_TRAITS = ["public", "cors"] as const;
 const TRAITS = [...ACCESS_TRAITS, "versioned", "audited"] as const;
 const BUCKETS_MAX = 1_000;
-/** The name by which the cluster remembers that a key came from settings. */
-export const PRESET_KEY_NAME = "from-settings";
 const FORMER_ROOT_NAME = "former-root-user";
 const KEY_NAME_FORMAT = 4;
 
@@ -37,6 +43,7 @@ type PresetBucket = {
 export type Presets = {
   readonly key: S3Credentials | null;
   readonly buckets: readonly PresetBucket[];
+  readonly identities?: Declaration | undefined;
   /** Present if `key` is the root user of `cairn server`. `folders` are empty data folders that become buckets. */
   readonly server?: { readonly folders: readonly string[] };
 };
@@ -72,7 +79,7 @@ export function parseBuckets(text: string): PresetBucket[] {
 /** Creates the configured key and buckets. Throws an EngineError if work remains, and may then be run again. */
 export function* applyPresets(
   admin: S3Admin,
-  { key, buckets, server }: Presets,
+  { key, buckets, identities, server }: Presets,
   notify: ReportChange,
 ): Task {
   yield* readBarrier(admin.table.deps);
@@ -84,6 +91,12 @@ export function* applyPresets(
     yield* nameKey(admin, key.accessKey);
   }
   for (const bucket of buckets) yield* applyBucket(admin, bucket, notify);
+  if (identities === undefined) return;
+  const changed = yield* editIdentities(editorOf(admin), "", (directory) => {
+    applyDeclaration(directory, identities, "settings");
+    return directory.writes().length;
+  });
+  if (changed > 0) notify("info", "users, groups and policies of the settings applied", {});
 }
 
 function* commit(admin: S3Admin, command: S3Command): Task {
@@ -105,6 +118,10 @@ function* applyKey(
     table.deps.read((rows) => keyring.find(rows, accessKey))?.secretKey === secretKey;
   if (row?.isRevoked === true)
     return notify("warn", "the key of the settings was revoked: choose another access key", {
+      accessKey,
+    });
+  if (row?.identity)
+    return notify("warn", "a user has the name of the settings' key: choose another", {
       accessKey,
     });
   if (row === null) {
@@ -137,8 +154,8 @@ function* applyFolders(admin: S3Admin, folders: readonly string[], notify: Repor
 /** Sets the root user. A former root user gets a random secret, since a revoked ID could never be reused. */
 function* applyRootUser(admin: S3Admin, root: S3Credentials, notify: ReportChange): Task {
   yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, notify);
-  for (const { accessKey, name, isRevoked, isRoot } of (yield* listKeys(admin)).keys) {
-    if (isRevoked || isRoot) continue;
+  for (const { accessKey, name, isRevoked, isRoot, identity } of (yield* listKeys(admin)).keys) {
+    if (isRevoked || isRoot || identity !== undefined) continue;
     const update = { kind: "update-key", accessKey } as const;
     if (accessKey === root.accessKey && name !== PRESET_KEY_NAME)
       yield* commit(admin, { ...update, grants: [ALL_RIGHTS], name: PRESET_KEY_NAME });
@@ -158,7 +175,7 @@ function* nameKey(admin: S3Admin, accessKey: string): Task {
   const { deps, upgrader } = admin.table;
   yield* readBarrier(deps);
   const row = deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow));
-  if (row === null || row.isRevoked || row.name !== null) return;
+  if (row === null || row.isRevoked || row.name !== null || row.identity !== null) return;
   if (Math.max(deps.read(s3FormatOf), deps.read(finalizedS3Format)) < KEY_NAME_FORMAT) return;
   if ((yield* upgrader.tryUpgrade(KEY_NAME_FORMAT)) !== null) return;
   yield* commit(admin, { kind: "update-key", accessKey, grants: null, name: PRESET_KEY_NAME });

@@ -12,6 +12,7 @@ import type { S3Command } from "../metadata/commands.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { type Audit, type Bucket, bucketRow, rowKeys, versionOf } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
+import { findKey } from "./auth/find-key.ts";
 import type { AccessKey, Keyring } from "./auth/keys.ts";
 import { UNSIGNED_PAYLOAD } from "./auth/sigv4.ts";
 import { Payload } from "./body/payload.ts";
@@ -97,8 +98,6 @@ export class S3Call {
   /** Headers to add to the response, even if it is an error. */
   readonly responseHeaders: Record<string, string> = {};
   caller: S3Caller = ANONYMOUS;
-  /** The access key that the request's signature names. It is unverified until it has become the `caller`. */
-  claimed: AccessKey | null = null;
   found: Bucket | null = null;
   /** The time that a majority of nodes agreed on for this request. Null unless a policy or an expiry needed it. */
   agreedMs: number | null = null;
@@ -127,8 +126,10 @@ export class S3Call {
     return this.found;
   }
 
+  /** The access key that policies and audit records name: for a temporary key its parent. Empty if anonymous. */
   get accessKey(): string {
-    return this.caller.key?.accessKey ?? "";
+    const { key } = this.caller;
+    return key?.identity?.kind === "temporary key" ? key.identity.holder : (key?.accessKey ?? "");
   }
 
   /** The fields that every command about this bucket has. */
@@ -189,15 +190,18 @@ export class S3Call {
 
   /**
    * Throws if the client has disconnected: it may have rewritten the key since, and this write would
-   * undo that. It also throws if the access key was revoked while the body arrived.
+   * undo that. It also throws if the access key was revoked or disabled while the body arrived.
    */
   checkMayCommit(): void {
     if (this.request.isGone())
       throw new S3Error("RequestTimeout", "The client closed the connection.");
     const { services, caller } = this;
     if (caller.key === null) return;
-    const { accessKey } = caller.key;
-    if (services.table.deps.read((rows) => services.keyring.find(rows, accessKey)) === null)
+    const { accessKey, identity } = caller.key;
+    const token = identity?.token ?? undefined;
+    if (
+      services.table.deps.read((rows) => findKey(services.keyring, rows, accessKey, token)) === null
+    )
       throw new S3Error("InvalidAccessKeyId", undefined, { fields: { AWSAccessKeyId: accessKey } });
   }
 

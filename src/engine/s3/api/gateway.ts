@@ -13,25 +13,21 @@ import { LogClient, type LogRoles } from "../audit/log-client.ts";
 import { awaitFreshness } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
 import { fetchAgreedTime, policyNeedsTime, timeForExpiry } from "./access/context.ts";
+import { keyAllows } from "./access/key-rights.ts";
 import { Permissions } from "./access/permissions.ts";
-import {
-  AUTH_PARAMETERS,
-  parseSignature,
-  type SignatureClaim,
-  sigV2Refused,
-  verifyV2,
-  verifyV4,
-} from "./auth/auth.ts";
-import { grantsAllow, type Keyring } from "./auth/keys.ts";
-import { ALGORITHM, parseAmzTime, UNSIGNED_PAYLOAD } from "./auth/sigv4.ts";
+import { AUTH_PARAMETERS, parseSignature, type SignatureClaim } from "./auth/auth.ts";
+import { authenticate, canExpire, refuseExpiredKey } from "./auth/caller.ts";
+import type { Keyring } from "./auth/keys.ts";
+import { assumeRole, isStsCall, stsErrorResponse } from "./auth/sts.ts";
 import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
 import { corsHeaders } from "./buckets/cors.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
-import { ANONYMOUS, findBucket, S3Call, type S3Services } from "./call.ts";
+import { findBucket, S3Call, type S3Services } from "./call.ts";
 import { startDownload } from "./data/object-data.ts";
 import { TransferSlots } from "./data/transfers.ts";
 import { asS3Error, S3Error } from "./errors.ts";
-import { healthCheckIn, isStsCall, refuseAdminApi, stsRefusal } from "./minio.ts";
+import { healthCheckIn } from "./minio.ts";
+import { adminErrorResponse, adminRouteOf } from "./minio-admin/routes.ts";
 import {
   headerValue,
   LaneNeeded,
@@ -99,6 +95,7 @@ export class S3Gateway {
     let operation = "None";
     let response: S3Response;
     let isListing = false;
+    let refusal = errorResponse;
     try {
       const target = parseTarget(request, this.options.domain, this.options.minio?.serviceHost);
       const starting = this.isStarting ? this.options.table() : null;
@@ -108,13 +105,17 @@ export class S3Gateway {
         operation = "Health";
         response = this.healthResponse(check);
       } else if (isStsCall(request, target)) {
-        response = stsRefusal(id);
+        operation = "AssumeRole";
+        refusal = stsErrorResponse;
+        const services = this.openServices() ?? (await this.afterElection());
+        response = await assumeRole(new S3Call(services, request, target), target, id);
       } else {
         const services = this.openServices() ?? (await this.afterElection());
         call = new S3Call(services, request, target);
         call.id = id;
-        refuseAdminApi(call);
-        const route = routeOf(request.method, target);
+        const adminRoute = adminRouteOf(call);
+        if (adminRoute !== null) refusal = adminErrorResponse;
+        const route = adminRoute ?? routeOf(request.method, target);
         operation = route.name;
         if (LISTINGS.includes(route.access)) {
           await this.listings.take();
@@ -132,7 +133,7 @@ export class S3Gateway {
       if (thrown instanceof LaneNeeded) return null;
       const error = asS3Error(thrown);
       if (error === null) this.options.onBug(thrown);
-      response = errorResponse(error ?? new S3Error("InternalError"), id, call);
+      response = refusal(error ?? new S3Error("InternalError"), id, call);
     } finally {
       if (isListing) this.listings.release();
     }
@@ -222,22 +223,32 @@ export class S3Gateway {
     const isPresigned = target.query.has("X-Amz-Expires") || target.query.has("AWSAccessKeyId");
     const nowMs = isPresigned ? await timeForExpiry(call) : call.nowMs;
     // A preflight repeats the URL of the real request, whose signature is for another method.
-    const claim = route.access === "none" ? null : parseSignature(request, target, nowMs);
+    let claim: SignatureClaim | null;
+    try {
+      claim = route.access === "none" ? null : parseSignature(request, target, nowMs);
+    } catch (error) {
+      // A page can read the error, such as that its URL has expired, only with the CORS headers.
+      if (headers.has("origin")) findBucketWithCors(call);
+      throw error;
+    }
     const minVersion = parseS3Count("x-cairn-min-version", headers.get("x-cairn-min-version")) ?? 0;
     const mode = headers.get("x-cairn-consistency") ?? this.options.reads;
     if (mode !== "local" && mode !== "linearizable")
       throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
     const isRead = request.method === "GET" || request.method === "HEAD";
     await toPromise(awaitFreshness(deps, { isRead, mode, minVersion }));
-    call.read((rows) => {
-      call.found = findBucket(rows, call.bucketName);
-      call.claimed = claim && services.keyring.find(rows, claim.accessKey);
-    });
-    if (call.found !== null) Object.assign(call.responseHeaders, corsHeaders(call));
+    findBucketWithCors(call);
     hoistHeaders(request, target);
+    if (route.access === "none") return;
     authenticate(call, target, claim);
+    if (canExpire(call)) await refuseExpiredKey(call);
     if (policyNeedsTime(call, call.bucketName)) await fetchAgreedTime(call);
   }
+}
+
+function findBucketWithCors(call: S3Call): void {
+  call.found = call.read((rows) => findBucket(rows, call.bucketName));
+  if (call.found !== null) Object.assign(call.responseHeaders, corsHeaders(call));
 }
 
 function completed(response: S3Response, call: S3Call | null, id: string): S3Response {
@@ -245,37 +256,10 @@ function completed(response: S3Response, call: S3Call | null, id: string): S3Res
   return response;
 }
 
-function authenticate(call: S3Call, target: RequestTarget, claim: SignatureClaim | null): void {
-  const { claimed: key, request, services } = call;
-  const payloadHash = request.headers.get("x-amz-content-sha256") ?? UNSIGNED_PAYLOAD;
-  if (claim === null) {
-    call.caller = { ...ANONYMOUS, payloadHash };
-    return;
-  }
-  if (!("scope" in claim || services.signatureV2)) throw sigV2Refused();
-  if (key === null)
-    throw new S3Error("InvalidAccessKeyId", undefined, {
-      fields: { AWSAccessKeyId: claim.accessKey },
-    });
-  const place = request.headers.has("authorization") ? "REST-HEADER" : "REST-QUERY-STRING";
-  if ("scope" in claim) {
-    const { time, scope, signature: seed } = claim;
-    const signer = { key: services.keyring.signingKeyOf(key, scope), time, scope };
-    verifyV4(request, target, claim, signer);
-    const signature = { version: ALGORITHM, place, signedMs: parseAmzTime(time) } as const;
-    call.caller = { key, signature, payloadHash: claim.payloadHash, signing: { signer, seed } };
-  } else {
-    verifyV2(request, target, claim, key.secretKey);
-    const signature = { version: "AWS", place, signedMs: Number.NaN } as const;
-    call.caller = { key, signature, payloadHash, signing: null };
-  }
-}
-
 function isAllowed(call: S3Call, { access }: S3Route): boolean {
   const { bucketName, key, caller, query } = call;
   if (access === "key") return caller.key !== null;
-  if (access === "CreateBucket")
-    return grantsAllow(caller.key?.grants ?? [], "a", bucketName, null);
+  if (access === "CreateBucket") return keyAllows(call, access, bucketName);
   const permissions = new Permissions(call);
   const named = { key: key || undefined, versionId: query.get("versionId") };
   switch (access) {
@@ -293,7 +277,9 @@ function isAllowed(call: S3Call, { access }: S3Route): boolean {
     case "ListBucketMultipartUploads":
       return permissions.allows({ action: access, key: query.get("prefix") });
     case "GetObjectAttributes":
-      permissions.requireNoDeny({ action: access, ...named });
+      // A bucket's policy need not allow this action itself, but a user's policy must.
+      if (caller.key?.identity) permissions.require({ action: access, ...named });
+      else permissions.requireNoDeny({ action: access, ...named });
       return permissions.allows({ action: "GetObject", ...named });
     case "PutObjectTagging":
     case "PutObjectRetention":

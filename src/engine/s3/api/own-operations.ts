@@ -1,8 +1,9 @@
 /**
- * Cairn's own S3 operations that report an access key's grants and a bucket's usage.
+ * Cairn's own S3 operations that report an access key's rights and a bucket's usage.
  */
 import { toPromise } from "../../host/task.ts";
 import { readUsage, type UsagePage } from "../admin/usage.ts";
+import { keyRow, rowKeys } from "../metadata/schema.ts";
 import { Permissions } from "./access/permissions.ts";
 import type { S3Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
@@ -17,8 +18,15 @@ export const jsonResponse = (value: object): S3Response => ({
   body: JSON.stringify(value),
 });
 
-export const getGrants = ({ caller }: S3Call): S3Response =>
-  jsonResponse({ grants: caller.key?.grants });
+export function getGrants(call: S3Call): S3Response {
+  const { grants, identity } = call.caller.key ?? {};
+  if (identity === undefined) return jsonResponse({ grants });
+  const { kind, holder } = identity;
+  const row = call.read((rows) => rows.get(rowKeys.accessKey(holder), keyRow));
+  const { policies = [], groups = [] } = row?.identity ?? {};
+  const parent = kind === "user" ? null : holder;
+  return jsonResponse({ grants, identity: { parent, policies, groups } });
+}
 
 export async function getUsage(call: S3Call): Promise<S3Response> {
   // A policy may allow listing only with these parameters, which must not reveal the whole bucket's

@@ -42,7 +42,7 @@ export function isRefusedParameter(
 }
 
 const FEATURES =
-  /^x-amz-(object-lock-(?!(mode|retain-until-date|legal-hold)$)|grant-|write-offset-bytes|mfa$|security-token|rename-source)/;
+  /^x-amz-(object-lock-(?!(mode|retain-until-date|legal-hold)$)|grant-|write-offset-bytes|mfa$|rename-source)/;
 
 /** Headers that are accepted only with the value that describes what Cairn does anyway. */
 const ONLY_VALUES: ReadonlyMap<string, string> = new Map([

@@ -77,6 +77,34 @@ const BY_NAME_ONLY = {
   ListenNotification: "l",
 } as const;
 
+/** The actions of MinIO's admin API and of STS that Cairn checks. They have no resource. */
+export const ACCOUNT_ACTIONS = [
+  "admin:AddUserToGroup",
+  "admin:AttachUserOrGroupPolicy",
+  "admin:CreatePolicy",
+  "admin:CreateServiceAccount",
+  "admin:CreateUser",
+  "admin:DeletePolicy",
+  "admin:DeleteUser",
+  "admin:EnableGroup",
+  "admin:EnableUser",
+  "admin:GetBucketQuota",
+  "admin:GetGroup",
+  "admin:GetPolicy",
+  "admin:GetUser",
+  "admin:ListGroups",
+  "admin:ListServiceAccounts",
+  "admin:ListUserPolicies",
+  "admin:ListUsers",
+  "admin:RemoveServiceAccount",
+  "admin:ServerInfo",
+  "admin:SetBucketQuota",
+  "admin:UpdatePolicyAssociation",
+  "admin:UpdateServiceAccount",
+  "sts:AssumeRole",
+] as const;
+export type AccountAction = (typeof ACCOUNT_ACTIONS)[number];
+
 export type Action = keyof typeof ON_OBJECTS | keyof typeof ON_BUCKETS | keyof typeof BY_NAME_ONLY;
 export const REQUIRED_RIGHT: Readonly<Record<Action, Right | null>> = {
   ...ON_OBJECTS,

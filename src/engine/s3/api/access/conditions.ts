@@ -31,10 +31,15 @@ const LATEST_KEYS = {
   "s3:tlsversion": "number",
 } as const;
 
+/** The condition keys that only the policies of users have. */
+const USER_KEYS = { "aws:username": "text", "aws:userid": "text", "aws:groups": "text" } as const;
+export const isUserKey = (key: string): boolean => Object.hasOwn(USER_KEYS, key);
+
 /** All condition keys. A key that ends in a slash is followed by a tag name. */
 const KEYS = {
   ...FIRST_KEYS,
   ...LATEST_KEYS,
+  ...USER_KEYS,
   "aws:referer": "text",
   "aws:useragent": "text",
   "aws:currenttime": "date",

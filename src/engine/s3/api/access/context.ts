@@ -45,6 +45,7 @@ export const withTags = (headers: S3Call["headers"], tags: NameValues): Map<stri
   );
 
 export function policyNeedsTime(call: S3Call, name: string): boolean {
+  if (call.caller.key?.identity?.needsTime === true) return true;
   return call.services.table.deps.read((rows) => {
     const bucket = name === call.bucketName ? call.found : findBucket(rows, name);
     const policy = bucket === null ? [] : policyOf(rows, name, bucket);
@@ -72,7 +73,7 @@ function timeOf({ agreedMs }: S3Call): number {
   if (agreedMs !== null) return agreedMs;
   throw new S3Error(
     "ServiceUnavailable",
-    "The bucket's policy needs a time on which a majority of the nodes agree.",
+    "A policy needs a time on which a majority of the nodes agree.",
     { headers: { "retry-after": "1" } },
   );
 }
@@ -117,6 +118,11 @@ function lookUp({ key, tag }: Condition, context: PolicyContext): Found {
       const source = header === undefined ? undefined : copySourceOf(header);
       return source && `${source.bucket}/${source.key}`;
     }
+    case "aws:username":
+    case "aws:userid":
+      return caller.key?.identity?.holder;
+    case "aws:groups":
+      return [...(caller.key?.identity?.groups ?? [])];
     case "aws:referer":
       return call.headers.get("referer");
     case "aws:useragent":

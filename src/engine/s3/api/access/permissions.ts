@@ -1,31 +1,22 @@
 /**
- * Authorisation: what one request may do in one bucket. A Deny of the bucket's policy always wins.
- * Otherwise a grant of the access key, an Allow of the policy or a canned ACL must allow the action.
+ * Authorisation: what one request may do in one bucket. A Deny of any policy always wins. Otherwise a
+ * grant of the access key, an Allow of its own or the bucket's policy, or a canned ACL must allow the
+ * action. A key that has an inline policy needs an Allow of that as well.
  * An ACL belongs to one version, so a caller must open the object without waiting after the check.
  */
 import { findVersion } from "../../metadata/objects.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
-import type { Bucket, NameValues } from "../../metadata/schema.ts";
-import { grantsAllow, type Right } from "../auth/keys.ts";
+import type { Bucket } from "../../metadata/schema.ts";
+import { grantsAllow } from "../auth/keys.ts";
 import { effectiveAcl } from "../buckets/public-acls.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
-import {
-  type Action,
-  denyingActions,
-  isObjectAction,
-  REQUIRED_RIGHT,
-  versionedAction,
-} from "./actions.ts";
-import type { Condition } from "./conditions.ts";
-import {
-  conditionValues,
-  isWriteCondition,
-  type PolicyContext,
-  variesByObject,
-} from "./context.ts";
-import { type BucketPolicy, isPublicPolicy, type Statement } from "./policy.ts";
+import { type Action, denyingActions, REQUIRED_RIGHT, versionedAction } from "./actions.ts";
+import { variesByObject } from "./context.ts";
+import { type AccessCheck, type Effect, PolicyJudge } from "./judge.ts";
+import { keySeesBucket } from "./key-rights.ts";
+import { isPublicPolicy, type Policy } from "./policy.ts";
 import {
   type Acl,
   aclIn,
@@ -40,27 +31,14 @@ import {
 /** The actions that no policy can deny the root key, so that a bad policy can always be replaced. */
 const ROOT_KEEPS: readonly Action[] = ["GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"];
 
-type AccessCheck = {
-  readonly action: Action;
-  /** The object's key, or the prefix of a listing. */
-  readonly key?: string | undefined;
-  readonly versionId?: string | null | undefined;
-  readonly etag?: string | undefined;
-  /** The right that a grant needs, if it is not the action's usual one. */
-  readonly right?: Right | null;
-  /** True if the values to write are in the still unread body. The operation checks again after reading it. */
-  readonly isBodyUnread?: boolean;
-};
-
 export class Permissions {
   private readonly call: S3Call;
   private readonly name: string;
   private readonly bucket: Bucket;
   private readonly headers: S3Call["headers"];
-  /** The statements of the bucket's policy that apply to this caller. */
-  private readonly policy: BucketPolicy;
-  /** Caches, by action and prefix, the conditions that are the same for every object of the request. */
-  private readonly settled = new Map<string, Map<Condition, boolean>>();
+  /** The statements of the bucket's policy that apply to this caller, and each Deny of its own policies. */
+  private readonly policy: Policy;
+  private readonly judge: PolicyJudge;
 
   /** `other` overrides the bucket, for a copy's source, or the headers, with those derived from a form or a body. */
   constructor(
@@ -76,11 +54,18 @@ export class Permissions {
       call.accessKey === "" &&
       isPublicPolicy(all) &&
       this.read((rows) => hasAccessBlock(rows, this.bucket, "RestrictPublicBuckets"));
-    this.policy = all.filter(
+    const identity = call.caller.key?.identity;
+    // An Allow that names a service account would give it more than its parent has.
+    const holder = identity?.holder ?? call.accessKey;
+    const named = all.filter(
       ({ isAllow, principals }) =>
-        (principals.includes(call.accessKey) || principals.includes("*")) &&
+        (principals.includes(holder) ||
+          principals.includes("*") ||
+          (!isAllow && principals.includes(call.accessKey))) &&
         !(isAllow && isShutOut),
     );
+    this.policy = identity === undefined ? named : [...named, ...identity.denies];
+    this.judge = new PolicyJudge(call, this.name, this.bucket, this.headers);
   }
 
   require(ask: AccessCheck): void {
@@ -123,7 +108,15 @@ export class Permissions {
       this.effectOf({ action: "ListBucket" }),
     ];
     if (effects.includes("deny")) return false;
-    return effects.includes("allow") || this.allows({ action: "ListBucket", right: null });
+    return this.allows({ action: "HeadBucket" }) || this.allows({ action: "ListBucket" });
+  }
+
+  /** Whether ListBuckets shows the bucket. Its policy can hide it, or show it to a key without rights. */
+  showsBucket(): boolean {
+    const ask = { action: "ListAllMyBuckets" } as const;
+    const ofBucket = this.policy.filter(({ principals }) => principals.length > 0);
+    if (this.effectOf(ask, ofBucket) === "deny") return false;
+    return keySeesBucket(this.call, this.name) || this.allows(ask);
   }
 
   /** Whether the request may create an object or an upload, with the ACL, tags and locks of its headers. */
@@ -150,6 +143,7 @@ export class Permissions {
   /** Whether it is worth reading the body of a DeleteObjects. Each key is then checked on its own. */
   mayDeleteSome(): boolean {
     return (
+      this.call.caller.key?.identity !== undefined ||
       grantsAllow(this.call.caller.key?.grants ?? [], null, this.name, null) ||
       this.policy.some(
         ({ isAllow, actions, conditions }) =>
@@ -158,7 +152,7 @@ export class Permissions {
           conditions.every(
             (each) =>
               variesByObject(each.key) ||
-              this.holds(each, this.contextOf({ action: "DeleteObject" })),
+              this.judge.holds(each, this.judge.contextOf({ action: "DeleteObject" })),
           ),
       ) ||
       this.isAllowedByAcl({ action: "DeleteObject" })
@@ -172,6 +166,13 @@ export class Permissions {
     if (caller.key === services.keyring.root && ROOT_KEEPS.includes(action)) return true;
     const effect = this.effectOf(ask);
     if (effect === "deny") return false;
+    if (caller.key?.identity !== undefined) {
+      const { allows, inline } = caller.key.identity;
+      // As in MinIO, whoever may write an object may give it tags in the same request.
+      const own = action === "PutObjectTagging" ? { ...ask, action: aclAction } : ask;
+      if (inline !== null && this.effectOf(own, inline) !== "allow") return false;
+      if (this.effectOf(own, allows) === "allow") return true;
+    }
     const granted = right === "l" ? (key ?? "") : (key ?? null);
     if (grantsAllow(caller.key?.grants ?? [], right, this.name, granted)) return true;
     if (action === "ListAllMyBuckets") return effect === "allow";
@@ -205,48 +206,8 @@ export class Permissions {
     return acl !== "authenticated-read" || this.call.caller.key !== null;
   }
 
-  private effectOf(ask: AccessCheck, policy: BucketPolicy = this.policy): "allow" | "deny" | null {
-    if (policy.length === 0) return null;
-    const { action, key, versionId = null } = ask;
-    const resource = isObjectAction(action) ? `${this.name}/${key}` : this.name;
-    const allowing = [versionId === null ? action : versionedAction(action)];
-    const denying = denyingActions(action, versionId !== null);
-    const context = this.contextOf(ask);
-    // The parts of an upload do not repeat its headers, which were checked when it began.
-    const isPart = action === "PutObject" && this.call.query.has("uploadId");
-    const isWriteUnknown = isPart || ask.isBodyUnread === true;
-    const applies = ({ isAllow, actions, covers, conditions }: Statement): boolean =>
-      (isAllow ? allowing : denying).some((each) => actions.has(each)) &&
-      covers(resource) &&
-      conditions.every((each) =>
-        isWriteUnknown && isWriteCondition(each.key) ? isAllow : this.holds(each, context),
-      );
-    const found = policy.filter(applies);
-    if (found.length === 0) return null;
-    return found.every(({ isAllow }) => isAllow) ? "allow" : "deny";
-  }
-
-  private contextOf({ action, key, versionId = null, etag }: AccessCheck): PolicyContext {
-    const { call, headers, bucket } = this;
-    let tags: NameValues | null = isObjectAction(action) ? null : [];
-    const existingTags = (): NameValues => {
-      tags ??= this.read(
-        (rows) => findVersion(rows, bucket, key ?? "", versionId)?.version.tags ?? [],
-      );
-      return tags;
-    };
-    const prefix = isObjectAction(action) ? undefined : key;
-    return { call, headers, action, prefix, versionId: versionId ?? undefined, etag, existingTags };
-  }
-
-  private holds(condition: Condition, context: PolicyContext): boolean {
-    const evaluate = (): boolean => condition.holds(conditionValues(condition, context));
-    if (variesByObject(condition.key)) return evaluate();
-    const { action, prefix } = context;
-    const id = prefix === undefined ? action : `${action} ${prefix}`;
-    const known = this.settled.get(id) ?? new Map<Condition, boolean>();
-    if (!known.has(condition)) this.settled.set(id, known.set(condition, evaluate()));
-    return known.get(condition) === true;
+  private effectOf(ask: AccessCheck, policy: Policy = this.policy): Effect {
+    return this.judge.effectOf(ask, policy);
   }
 
   private read<T>(work: (rows: S3Rows) => T): T {

@@ -13,6 +13,7 @@ import {
 } from "./actions.ts";
 import {
   type Condition,
+  isUserKey,
   malformedPolicy,
   parseCondition,
   unsupportedInPolicy,
@@ -22,8 +23,10 @@ import { lengthAfterStar, type Matcher, wildcard } from "./patterns.ts";
 /** The limit on the text after a wildcard. It bounds one match, which a DeleteObjects repeats for 1,000 keys. */
 const SEARCHED_LENGTH_MAX = 1_024;
 const NO_RESOURCE = "Action does not apply to any resource(s) in statement";
+const USER_VARIABLES = /\$\{aws:user(name|id)\}/g;
 const STATEMENT_ELEMENTS = "Sid Effect Principal Action Resource NotResource Condition";
 
+/** What the evaluator needs of a statement, in any kind of policy. */
 export type Statement = {
   readonly isAllow: boolean;
   /** Access keys, or `*` for everyone. */
@@ -32,14 +35,17 @@ export type Statement = {
   /** Matches the statement's resources against `BUCKET` or `BUCKET/KEY`. */
   readonly covers: Matcher;
   readonly conditions: readonly Condition[];
+};
+type BucketStatement = Statement & {
   /** Each entry of the statement's `Action`: its text, and the actions that it matches and that can take effect. */
   readonly entries: readonly { readonly text: string; readonly met: readonly string[] }[];
   /** Whether a node that reads only metadata format 3 would fail on this statement, or ignore a Deny. */
   readonly needsFormat4: boolean;
 };
-export type BucketPolicy = readonly Statement[];
+export type Policy = readonly Statement[];
+export type BucketPolicy = readonly BucketStatement[];
 
-function fieldsOf(what: string, value: unknown, known?: string): Record<string, unknown> {
+export function fieldsOf(what: string, value: unknown, known?: string): Record<string, unknown> {
   if (typeof value !== "object" || value === null || Array.isArray(value))
     throw malformedPolicy(`${what} must be a JSON object.`);
   const other = Object.keys(value).find((name) => known?.split(" ").includes(name) === false);
@@ -47,16 +53,19 @@ function fieldsOf(what: string, value: unknown, known?: string): Record<string, 
   return value as Record<string, unknown>;
 }
 
-function textsOf(what: string, value: unknown): string[] {
+/** Reads a string or a list of strings. With a `user`, it fills in the variables for that user's name. */
+export function textsOf(what: string, value: unknown, user?: string): string[] {
   const texts = [value].flat().map((each) => (typeof each === "boolean" ? String(each) : each));
   if (texts.length === 0 || !texts.every((text) => typeof text === "string"))
     throw malformedPolicy(`${what} must be a string or a list of strings.`);
-  const variable = texts.find((text) => text.includes("${"));
+  const filled = (text: string, name: string): string =>
+    user === undefined ? text : text.replace(USER_VARIABLES, () => name);
+  const variable = texts.find((text) => filled(text, "").includes("${"));
   if (variable !== undefined) throw unsupportedInPolicy("variable in", variable);
-  return texts;
+  return texts.map((text) => filled(text, user ?? ""));
 }
 
-function principalsOf(value: unknown): string[] {
+export function principalsOf(value: unknown): string[] {
   if (value === "*") return ["*"];
   return textsOf("Principal.AWS", fieldsOf("Principal", value, "AWS")["AWS"]).map((text) => {
     const name = text.replace(/^arn:aws:iam::\w*:user\//, "");
@@ -83,15 +92,49 @@ const ATTRIBUTE_READS = [
   ["GetObjectVersionAttributes", "GetObjectVersion"],
 ] as const;
 
-class Parser {
-  private readonly bucket: string;
+/** Compiles the patterns and conditions of one policy, and bounds their total cost. */
+export class PatternCompiler {
   private searchedLength = 0;
 
+  readonly pattern = (text: string): Matcher => {
+    this.searchedLength += lengthAfterStar(text);
+    if (this.searchedLength > SEARCHED_LENGTH_MAX)
+      throw malformedPolicy(
+        `At most ${SEARCHED_LENGTH_MAX} characters of all patterns may follow a *.`,
+      );
+    return wildcard(text);
+  };
+
+  conditions(value: unknown, user?: string): Condition[] {
+    return Object.entries(fieldsOf("Condition", value)).flatMap(([operator, tests]) => {
+      const named = Object.entries(fieldsOf(operator, tests));
+      if (named.length === 0) throw malformedPolicy("A condition names no key.");
+      return named.map(([key, given]) => {
+        const values = [given].flat();
+        const isNumber = (each: unknown): boolean => typeof each === "number";
+        const texts = textsOf(
+          key,
+          values.map((each) => (isNumber(each) ? String(each) : each)),
+          user,
+        );
+        const condition = parseCondition(operator, key, texts, this.pattern);
+        if (user === undefined && isUserKey(condition.key))
+          throw unsupportedInPolicy("condition key", key);
+        return values.some(isNumber) ? { ...condition, needsFormat4: true } : condition;
+      });
+    });
+  }
+}
+
+class Parser extends PatternCompiler {
+  private readonly bucket: string;
+
   constructor(bucket: string) {
+    super();
     this.bucket = bucket;
   }
 
-  statement(value: unknown): Statement {
+  statement(value: unknown): BucketStatement {
     const fields = fieldsOf("A statement", value, STATEMENT_ELEMENTS);
     const { Effect, Principal, Action, Resource, NotResource, Condition = {} } = fields;
     if (Effect !== "Allow" && Effect !== "Deny")
@@ -140,36 +183,13 @@ class Parser {
       );
     return path;
   }
-
-  private readonly pattern = (text: string): Matcher => {
-    this.searchedLength += lengthAfterStar(text);
-    if (this.searchedLength > SEARCHED_LENGTH_MAX)
-      throw malformedPolicy(
-        `At most ${SEARCHED_LENGTH_MAX} characters of all patterns may follow a *.`,
-      );
-    return wildcard(text);
-  };
-
-  private conditions(value: unknown): Condition[] {
-    return Object.entries(fieldsOf("Condition", value)).flatMap(([operator, tests]) => {
-      const named = Object.entries(fieldsOf(operator, tests));
-      if (named.length === 0) throw malformedPolicy("A condition names no key.");
-      return named.map(([key, given]) => {
-        const values = [given].flat();
-        const isNumber = (each: unknown): boolean => typeof each === "number";
-        const texts = textsOf(
-          key,
-          values.map((each) => (isNumber(each) ? String(each) : each)),
-        );
-        const condition = parseCondition(operator, key, texts, this.pattern);
-        return values.some(isNumber) ? { ...condition, needsFormat4: true } : condition;
-      });
-    });
-  }
 }
 
-/** Parses a bucket policy. Throws MalformedPolicy. */
-export function parsePolicy(text: string, bucket: string): BucketPolicy {
+/** Parses the JSON of any policy, and passes each statement to `parse`. Throws MalformedPolicy. */
+export function parseDocument<T>(
+  text: string,
+  parse: (statement: unknown) => T,
+): { statements: T[]; hasMinioId: boolean } {
   let document: unknown;
   try {
     document = JSON.parse(text);
@@ -180,14 +200,18 @@ export function parsePolicy(text: string, bucket: string): BucketPolicy {
   const { Version, ID, Statement } = fieldsOf("The policy", document, "Version Id ID Statement");
   if (Version !== undefined && Version !== "2012-10-17" && Version !== "2008-10-17")
     throw malformedPolicy("Version must be 2012-10-17.");
-  const parser = new Parser(bucket);
-  const statements = [Statement ?? []].flat().map((each) => parser.statement(each));
-  if (statements.length === 0) throw malformedPolicy("The policy has no statement.");
+  const statements = [Statement ?? []].flat().map(parse);
   if (hasDuplicateKey(text, document))
     throw malformedPolicy("An object of the policy has two members with the same name.");
-  return ID === undefined
-    ? statements
-    : statements.map((each) => ({ ...each, needsFormat4: true }));
+  return { statements, hasMinioId: ID !== undefined };
+}
+
+/** Parses a bucket policy. Throws MalformedPolicy. */
+export function parsePolicy(text: string, bucket: string): BucketPolicy {
+  const parser = new Parser(bucket);
+  const { statements, hasMinioId } = parseDocument(text, (each) => parser.statement(each));
+  if (statements.length === 0) throw malformedPolicy("The policy has no statement.");
+  return hasMinioId ? statements.map((each) => ({ ...each, needsFormat4: true })) : statements;
 }
 
 /** Throws MalformedPolicy if an action would have no effect. Stored policies are exempt. */

@@ -4,6 +4,7 @@
  * Anything ambiguous is refused. `access/permissions.ts` decides whether the key may do what it asks.
  */
 
+import { sha256 } from "../../../base/sha256.ts";
 import type { Signer } from "../data/plans.ts";
 import { notImplemented, type S3Code, S3Error } from "../errors.ts";
 import {
@@ -25,6 +26,7 @@ import {
   UNSIGNED_PAYLOAD,
 } from "./sigv4.ts";
 
+const EMPTY_HASH = sha256(new Uint8Array(0)).toHex();
 const SKEW_MS_MAX = 15 * 60_000;
 export const EXPIRES_S_MAX = 604_800;
 const QUERY_NAMES = ["Algorithm", "Credential", "Date", "Expires", "SignedHeaders", "Signature"];
@@ -57,11 +59,15 @@ export function parseCredential(
   credential: string,
   time: string,
   code: S3Code,
+  service = "s3",
 ): Pick<ClaimV4, "accessKey" | "scope"> {
-  const [, accessKey, scope = "", day = ""] =
-    /^([^/]{1,128})\/((\d{8})\/[!-.0-~]{0,128}\/s3\/aws4_request)$/.exec(credential) ?? [];
-  if (accessKey === undefined)
-    throw new S3Error(code, "The credential must be ACCESSKEY/DATE/REGION/s3/aws4_request.");
+  const [, accessKey, scope = "", day = "", signedFor] =
+    /^([^/]{1,128})\/((\d{8})\/[ -.0-~]{0,128}\/(\w+)\/aws4_request)$/.exec(credential) ?? [];
+  if (accessKey === undefined || signedFor !== service)
+    throw new S3Error(
+      code,
+      `The credential must be ACCESSKEY/DATE/REGION/${service}/aws4_request.`,
+    );
   if (!time.startsWith(day))
     throw new S3Error(code, "The date of the credential is not the date of the request.");
   return { accessKey, scope };
@@ -87,13 +93,29 @@ export function parseSignature(
   const { signedHeaders } = claim;
   if (!signedHeaders.includes("host")) throw unsigned("host");
   // The payload hash need not be a signed header: it has its own line in the canonical request.
-  for (const name of request.headers.keys())
+  for (const [name, value] of request.headers)
     if (
       name.startsWith("x-amz-") &&
       name !== "x-amz-content-sha256" &&
-      !signedHeaders.includes(name)
+      !signedHeaders.includes(name) &&
+      !(isPresigned && [...query].some(repeats(name, value)))
     )
       throw unsigned(name);
+  return claim;
+}
+
+/** Matches the parameter of a presigned URL that a header only repeats. The URL's signature covers it. */
+const repeats =
+  (header: string, value: string) =>
+  ([name, signed]: readonly [string, string]): boolean =>
+    name.toLowerCase() === header && signed === value;
+
+/** Parses the signature of an STS request. It is in the Authorization header, and covers the body. */
+export function parseStsSignature(request: S3Request, body: Uint8Array, nowMs: number): ClaimV4 {
+  const header = request.headers.get("authorization");
+  if (header === undefined) throw new S3Error("AccessDenied", "The request is not signed.");
+  const claim = headerClaim(request, header, nowMs, { service: "sts", hash: sha256(body).toHex() });
+  if (!claim.signedHeaders.includes("host")) throw unsigned("host");
   return claim;
 }
 
@@ -153,21 +175,29 @@ function queryClaimV2(query: RequestTarget["query"], nowMs: number): ClaimV2 {
   return { accessKey, time, signature: signature.replaceAll(" ", "+") };
 }
 
-function headerClaim({ headers }: S3Request, header: string, nowMs: number): ClaimV4 {
+function headerClaim(
+  { headers }: S3Request,
+  header: string,
+  nowMs: number,
+  other?: { readonly service: string; readonly hash: string },
+): ClaimV4 {
   const code = "AuthorizationHeaderMalformed";
   if (header.startsWith("AWS4-ECDSA")) throw notImplemented("Signature Version 4A");
   const [, credential, names = "", signature = ""] =
-    /^AWS4-HMAC-SHA256 +Credential=([^, ]+), *SignedHeaders=([^, ]+), *Signature=([^, ]+)$/.exec(
+    /^AWS4-HMAC-SHA256 +Credential=([^, ][^,]*), *SignedHeaders=([^, ]+), *Signature=([^, ]+)$/.exec(
       header,
     ) ?? [];
   if (credential === undefined) throw new S3Error(code);
   const dateMs = headers.has("x-amz-date") ? Number.NaN : Date.parse(headers.get("date") ?? "");
   const time = headers.get("x-amz-date") ?? (Number.isNaN(dateMs) ? "" : amzTime(dateMs));
   checkClock(time, parseAmzTime(time), nowMs);
-  const payloadHash = headers.get("x-amz-content-sha256");
+  // Older versions of curl send no payload hash.
+  const hasBody = headers.has("transfer-encoding") || Number(headers.get("content-length")) > 0;
+  const payloadHash =
+    other?.hash ?? headers.get("x-amz-content-sha256") ?? (hasBody ? undefined : EMPTY_HASH);
   if (payloadHash === undefined)
     throw new S3Error("InvalidRequest", "The header x-amz-content-sha256 is missing.");
-  const { accessKey, scope } = parseCredential(credential, time, code);
+  const { accessKey, scope } = parseCredential(credential, time, code, other?.service);
   return {
     accessKey,
     scope,

@@ -8,6 +8,7 @@ import { fromUtf8, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { keyRow, rowKeys } from "../../metadata/schema.ts";
+import type { Policy } from "../access/policy.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "../data/cipher.ts";
 import { isBucketName } from "../request.ts";
 import { signingKey } from "./sigv4.ts";
@@ -24,13 +25,36 @@ export type Grant = {
   readonly rights: string;
 };
 export type S3Credentials = { readonly accessKey: string; readonly secretKey: string };
-export type AccessKey = S3Credentials & { readonly grants: readonly Grant[] };
+/** The rights of a user, a service account or a temporary key, beyond grants. */
+export type KeyIdentity = {
+  readonly kind: "user" | "service account" | "temporary key";
+  /** The access key whose rights these are: the user itself, or the parent. */
+  readonly holder: string;
+  readonly groups: readonly string[];
+  /** Each Allow of the holder's policies and of its groups' policies. */
+  readonly allows: Policy;
+  /** Each Deny of those policies and of the inline policy. */
+  readonly denies: Policy;
+  /** The inline policy, which must also allow an action; or null. */
+  readonly inline: Policy | null;
+  readonly needsTime: boolean;
+  readonly expiresMs: number | null;
+  /** The session token of a temporary key. */
+  readonly token: string | null;
+};
+export type AccessKey = S3Credentials & {
+  readonly grants: readonly Grant[];
+  /** Absent for a key that stands alone. */
+  readonly identity?: KeyIdentity;
+};
 
 /** Whether an access key ID is valid. A comma or slash would break a credential, and * and ? are policy wildcards. */
 export const isAccessKey = (text: string): boolean =>
   /^[!-~]{1,128}$/.test(text) && !/[,/*?]/.test(text);
 
 export const ALL_RIGHTS = "*:rwldakb";
+/** The name by which the cluster remembers that a key came from settings. */
+export const PRESET_KEY_NAME = "from-settings";
 /** The region that is reported to clients. Signatures are accepted for any region. */
 export const REGION = "us-east-1";
 export const KEY_RANDOM_BYTES = 42;
@@ -84,9 +108,13 @@ export const rootCredentials = (clusterSecret: Uint8Array): S3Credentials =>
 export const secretIdOf = (clusterSecret: Uint8Array): string =>
   deriveFromSecret(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
 
-/** The kind of value that the keyring encrypts: an access key's secret, or an object's data key. */
-export type SealPurpose = "access" | "data";
-const SEALING = { access: "cairn s3 key sealing", data: "cairn s3 data key sealing" } as const;
+/** The kind of value that the keyring encrypts: an access key's secret, an object's data key, or a session. */
+export type SealPurpose = "access" | "data" | "session";
+const SEALING = {
+  access: "cairn s3 key sealing",
+  data: "cairn s3 data key sealing",
+  session: "cairn s3 session sealing",
+} as const;
 
 /** Encrypts stored keys under the current cluster secret, and decrypts them with it or an earlier secret. */
 export class Keyring {
@@ -146,9 +174,12 @@ export class Keyring {
     return !row.isRevoked && this.open("access", accessKey, row.sealed) === null;
   }
 
-  /** Looks up an access key. Returns null if it is unknown or revoked. */
-  find(rows: S3Rows, accessKey: string): AccessKey | null {
-    const row = rows.get(rowKeys.accessKey(accessKey), keyRow);
+  /** Looks up an access key's own secret and grants. Returns null if it is unknown or revoked. See `findKey`. */
+  find(
+    rows: S3Rows,
+    accessKey: string,
+    row = rows.get(rowKeys.accessKey(accessKey), keyRow),
+  ): AccessKey | null {
     if (row === null) return accessKey === this.root.accessKey ? this.root : null;
     if (row.isRevoked) return null;
     return cached(

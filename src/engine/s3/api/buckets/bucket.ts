@@ -3,6 +3,7 @@
  */
 import { nextRowKey } from "../../metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../../metadata/schema.ts";
+import { keySeesBucket } from "../access/key-rights.ts";
 import { Permissions } from "../access/permissions.ts";
 import {
   ACLS_OFF,
@@ -12,7 +13,7 @@ import {
   ownershipOf,
   policyTextOf,
 } from "../access/settings.ts";
-import { grantsAllow, REGION } from "../auth/keys.ts";
+import { REGION } from "../auth/keys.ts";
 import { yieldToLoop } from "../body/long-lists.ts";
 import { element, isoTime, leaf, malformedXml, parseXml, xmlResponse } from "../body/xml.ts";
 import { type S3Call, XML_BYTES_MAX } from "../call.ts";
@@ -33,11 +34,11 @@ const NAME_LENGTH_MAX = 63;
 export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
 
 /**
- * Lists the buckets on which the caller has any grant, unless their policies say otherwise. A long list
+ * Lists the buckets that the caller has any grant on or may list, unless their policies say otherwise. A long list
  * is read in slices, so it is not a consistent snapshot.
  */
 export async function listBuckets(call: S3Call): Promise<S3Response> {
-  const { query, caller } = call;
+  const { query } = call;
   const countMax = Math.min(
     parseS3Count("max-buckets", query.get("max-buckets")) || BUCKETS_PAGE,
     BUCKETS_PAGE,
@@ -62,8 +63,8 @@ export async function listBuckets(call: S3Call): Promise<S3Response> {
         leftCount -= 1 + policy.length / POLICY_LENGTH_PER_BUCKET;
         // Parse only the few policies that can affect the listing.
         const isShown = /ListAllMyBuckets|\\u/i.test(policy)
-          ? new Permissions(call, { name, bucket }).allows({ action: "ListAllMyBuckets" })
-          : grantsAllow(caller.key?.grants ?? [], null, name, null);
+          ? new Permissions(call, { name, bucket }).showsBucket()
+          : keySeesBucket(call, name);
         if (!isShown) continue;
         hasMore = buckets.length === countMax;
         if (hasMore) break;

@@ -9,6 +9,8 @@ import { fromBase64, fromUtf8, utf8 } from "../../../base/bytes.ts";
 import { timeForExpiry, withTags } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
 import { parseCredential, sigV2Refused } from "../auth/auth.ts";
+import { TOKEN_HEADER } from "../auth/caller.ts";
+import { checkKeyExpiry, findKey } from "../auth/find-key.ts";
 import type { AccessKey } from "../auth/keys.ts";
 import { signatureV2 } from "../auth/sigv2.ts";
 import { ALGORITHM, hmacHex, isSameSignature, parseAmzTime } from "../auth/sigv4.ts";
@@ -38,16 +40,25 @@ function required(fields: Fields, name: string): string {
   return value;
 }
 
-const CREDENTIAL_FIELDS = ["awsaccesskeyid", "signature", "x-amz-credential", "x-amz-signature"];
+const CREDENTIAL_FIELDS = [
+  "awsaccesskeyid",
+  "signature",
+  "x-amz-credential",
+  "x-amz-signature",
+  TOKEN_HEADER,
+];
 
-function authenticate(call: S3Call, fields: Fields): void {
+function authenticate(call: S3Call, fields: Fields, nowMs: number): void {
   const { keyring, signatureV2: allowsV2 } = call.services;
   const isV2 = fields.has("awsaccesskeyid") || fields.has("signature");
   const check = (accessKey: string, field: string, sign: (key: AccessKey) => string): void => {
     const given = required(fields, field);
-    const key = accessKey.length > 128 ? null : call.read((rows) => keyring.find(rows, accessKey));
+    const token = fields.get(TOKEN_HEADER);
+    const key =
+      accessKey.length > 128 ? null : call.read((rows) => findKey(keyring, rows, accessKey, token));
     if (key === null) throw new S3Error("InvalidAccessKeyId");
     if (!isSameSignature(given, sign(key))) throw new S3Error("SignatureDoesNotMatch");
+    checkKeyExpiry(key, nowMs);
     const signedMs = isV2 ? Number.NaN : parseAmzTime(required(fields, "x-amz-date"));
     const signature = { version: isV2 ? "AWS" : ALGORITHM, place: "POST", signedMs } as const;
     call.caller = { ...ANONYMOUS, key, signature };
@@ -138,7 +149,7 @@ export async function postObject(call: S3Call): Promise<S3Response> {
   const key = checkKey(required(fields, "key").replaceAll(/\$\{filename\}/g, () => form.filename));
   if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
   const nowMs = await timeForExpiry(call);
-  authenticate(call, fields);
+  authenticate(call, fields, nowMs);
   const sizes = checkPolicy(new Map([...fields, ["bucket", bucket], ["key", key]]), nowMs);
   const tagging = fields.get("tagging");
   const given =

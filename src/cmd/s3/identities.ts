@@ -1,0 +1,246 @@
+/**
+ * `cairn s3 user`, `s3 group` and `s3 policy`: who may use S3, and with which named policies.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { quoteIfUnsafe } from "./address.ts";
+import {
+  changeIdentities,
+  IDENTITY_ERRORS as errors,
+  isDisabledBy,
+  namesText,
+  RAISES_FORMAT_6,
+  secretFrom,
+  secretOptions,
+  statusOptions,
+} from "./identity-options.ts";
+import { textOf } from "./settings.ts";
+
+const policyOption = {
+  name: "policy",
+  type: "string",
+  value: "NAME",
+  many: true,
+  description: "a named policy, such as readwrite",
+} as const;
+const groupOption = { ...policyOption, name: "group", description: "a group to be in" } as const;
+const REPLACES = 'The options replace all that it had, and an empty one ("") leaves none.';
+
+const nameArg = (what: string): readonly [{ name: "name"; description: string }] => [
+  { name: "name", description: `the ${what}'s name` },
+];
+const namesIn = (given: readonly string[]): string[] | undefined =>
+  given.length === 0 ? undefined : given.flatMap((each) => each.split(",")).filter(Boolean);
+const stateOf = (isDisabled: boolean): string => (isDisabled ? "disabled" : "active");
+
+const listAll = async (ctx: Pick<Context, "cluster" | "timeoutMs">) =>
+  requestCluster(await resolveCluster(ctx.cluster), "GET /s3/identities", ctx.timeoutMs);
+
+const userCreate = command({
+  name: "s3 user create",
+  summary: "Create a user, whose name is its access key",
+  details: `Without a given secret, it prints a new one, once. The user can do nothing until it has a policy or a group. ${RAISES_FORMAT_6}`,
+  args: nameArg("user"),
+  options: [policyOption, groupOption, ...secretOptions],
+  errors,
+  examples: ["cairn s3 user create alice --policy readwrite"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const { policy, group } = ctx.options;
+    const user = { policies: namesIn(policy), groups: namesIn(group) };
+    const users = { [name]: { ...user, secret: await secretFrom(ctx.options) } };
+    const secretKey = (await changeIdentities(ctx, { users }, "absent")).get(name);
+    const keys = `AWS_ACCESS_KEY_ID=${name}\nAWS_SECRET_ACCESS_KEY=${secretKey}`;
+    await ctx.answer({ accessKey: name, secretKey }, secretKey ? keys : `created ${name}`);
+  },
+});
+
+const userUpdate = command({
+  name: "s3 user update",
+  summary: "Change a user's policies, groups or secret, or disable it",
+  details: `${REPLACES} Disabling a user also ends its service accounts, temporary keys and presigned URLs, until it is enabled again.`,
+  args: nameArg("user"),
+  options: [policyOption, groupOption, ...secretOptions, ...statusOptions],
+  errors,
+  examples: ["cairn s3 user update alice --disable", "cairn s3 user update alice --group staff"],
+  async run(ctx) {
+    const { options } = ctx;
+    const { name } = ctx.args;
+    const user = {
+      policies: namesIn(options.policy),
+      groups: namesIn(options.group),
+      secret: await secretFrom(options),
+      isDisabled: isDisabledBy(options),
+    };
+    await changeIdentities(ctx, { users: { [name]: mustChange(user) } }, "present");
+    await ctx.answer({ name }, `updated ${name}`);
+  },
+});
+
+function mustChange<T extends object>(change: T): T {
+  if (Object.values(change).some((value) => value !== undefined)) return change;
+  throw new EngineError("USAGE", "give an option that says what to change");
+}
+
+const userList = command({
+  name: "s3 user list",
+  summary: "List the users, with their policies and groups",
+  args: [],
+  options: [],
+  errors,
+  examples: ["cairn s3 user list"],
+  async run(ctx) {
+    const cluster = await resolveCluster(ctx.cluster);
+    const { keys } = await requestCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
+    const users = keys.flatMap(({ accessKey: name, identity }) => {
+      if (identity?.parent !== null) return [];
+      const { isDisabled, policies, groups } = identity;
+      return { name, isDisabled, policies, groups };
+    });
+    const rows = users.map(({ name, isDisabled, policies, groups }) => [
+      ...[name, stateOf(isDisabled)],
+      ...[policies, groups].map(namesText),
+    ]);
+    await ctx.answer(users, formatTable([["USER", "STATE", "POLICIES", "GROUPS"], ...rows]));
+  },
+});
+
+const groupCreate = command({
+  name: "s3 group create",
+  summary: "Create a group, whose users get its policies",
+  details: "`cairn s3 user update NAME --group GROUP` puts a user into it.",
+  args: nameArg("group"),
+  options: [policyOption],
+  errors,
+  examples: ["cairn s3 group create staff --policy readonly"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const groups = { [name]: { policies: namesIn(ctx.options.policy) } };
+    await changeIdentities(ctx, { groups }, "absent");
+    await ctx.answer({ name }, `created ${quoteIfUnsafe(name)}`);
+  },
+});
+
+const groupUpdate = command({
+  name: "s3 group update",
+  summary: "Change a group's policies, or disable it",
+  details: `${REPLACES} The policies of a disabled group neither allow nor deny anything.`,
+  args: nameArg("group"),
+  options: [policyOption, ...statusOptions],
+  errors,
+  examples: ["cairn s3 group update staff --policy readwrite"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const group = { policies: namesIn(ctx.options.policy), isDisabled: isDisabledBy(ctx.options) };
+    await changeIdentities(ctx, { groups: { [name]: mustChange(group) } }, "present");
+    await ctx.answer({ name }, `updated ${quoteIfUnsafe(name)}`);
+  },
+});
+
+const groupList = command({
+  name: "s3 group list",
+  summary: "List the groups, with their policies and users",
+  args: [],
+  options: [],
+  errors,
+  examples: ["cairn s3 group list"],
+  async run(ctx) {
+    const { groups } = await listAll(ctx);
+    const rows = groups.map(({ name, isDisabled, policies, members }) => [
+      ...[quoteIfUnsafe(name), stateOf(isDisabled)],
+      ...[policies, members].map(namesText),
+    ]);
+    await ctx.answer(groups, formatTable([["GROUP", "STATE", "POLICIES", "USERS"], ...rows]));
+  },
+});
+
+const policySetter = (verb: "create" | "update", summary: string): CommandSpec =>
+  command({
+    name: `s3 policy ${verb}`,
+    summary,
+    details:
+      "The file has the JSON of a policy of MinIO or AWS IAM. One with anything that Cairn cannot enforce is refused whole. For a bucket's own policy, use `cairn s3 bucket policy`.",
+    args: [...nameArg("policy"), { name: "file", description: "the policy, or - for stdin" }],
+    options: [],
+    errors,
+    examples: [`cairn s3 policy ${verb} uploads policy.json`],
+    async run(ctx) {
+      const { name, file } = ctx.args;
+      const policies = { [name]: await textOf(file) };
+      await changeIdentities(ctx, { policies }, verb === "create" ? "absent" : "present");
+      await ctx.answer({ name }, `${verb}d ${quoteIfUnsafe(name)}`);
+    },
+  });
+
+const policyList = command({
+  name: "s3 policy list",
+  summary: "List the named policies, and who has them",
+  args: [],
+  options: [],
+  errors,
+  examples: ["cairn s3 policy list"],
+  async run(ctx) {
+    const policies = (await listAll(ctx)).policies.map(({ text: _, ...policy }) => policy);
+    const rows = policies.map(({ name, isBuiltIn, users, groups }) => [
+      ...[quoteIfUnsafe(name), isBuiltIn ? "built-in" : "stored"],
+      ...[users, groups].map(namesText),
+    ]);
+    await ctx.answer(policies, formatTable([["POLICY", "KIND", "USERS", "GROUPS"], ...rows]));
+  },
+});
+
+const policyShow = command({
+  name: "s3 policy show",
+  summary: "Print a named policy",
+  args: nameArg("policy"),
+  options: [],
+  errors,
+  examples: ["cairn s3 policy show readonly"],
+  async run(ctx) {
+    const found = (await listAll(ctx)).policies.find(({ name }) => name === ctx.args.name);
+    if (found === undefined)
+      throw new EngineError("NOT_FOUND", `there is no policy ${JSON.stringify(ctx.args.name)}`);
+    const policy = JSON.parse(found.text);
+    await ctx.answer(policy, JSON.stringify(policy, null, 2));
+  },
+});
+
+const deleter = (
+  what: "user" | "group" | "policy",
+  section: "users" | "groups" | "policies",
+  example: string,
+  condition: string,
+): CommandSpec =>
+  command({
+    name: `s3 ${what} delete`,
+    summary: `Delete a ${what} ${condition}`,
+    args: nameArg(what),
+    options: [],
+    errors: [...errors, "NEEDS_ANSWER"],
+    examples: [`cairn s3 ${what} delete ${example} --yes`],
+    async run(ctx) {
+      const [{ name }, shown] = [ctx.args, quoteIfUnsafe(ctx.args.name)];
+      if (!(await ctx.confirm(`Delete the ${what} ${shown}. This cannot be undone.`))) return;
+      await changeIdentities(ctx, { [section]: { [name]: null } }, "present");
+      await ctx.answer({ name }, `deleted ${shown}`);
+    },
+  });
+
+export const identityCommands: readonly CommandSpec[] = [
+  userCreate,
+  userList,
+  userUpdate,
+  deleter("user", "users", "alice", "with its service accounts and temporary keys"),
+  groupCreate,
+  groupList,
+  groupUpdate,
+  deleter("group", "groups", "staff", "that has no users"),
+  policySetter("create", "Create a named policy, for users and groups"),
+  policyList,
+  policyShow,
+  policySetter("update", "Replace a named policy, for all who have it"),
+  deleter("policy", "policies", "uploads", "that no user or group has"),
+];

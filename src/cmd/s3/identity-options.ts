@@ -1,0 +1,82 @@
+/**
+ * The options and the request that the commands for access keys, users, groups and policies share.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { readText, type SizeLimit } from "../../engine/node/os/read-whole.ts";
+import type { Declaration } from "../../engine/s3/identity/declaration.ts";
+import type { Context } from "../cli/spec.ts";
+import { quoteIfUnsafe } from "./address.ts";
+
+const SECRET_FILE_LIMIT: SizeLimit = { of: "a secret", bytesMax: 1_024 };
+
+export const RAISES_FORMAT_6 = "After the first use, you cannot downgrade to 0.6.0.";
+export const IDENTITY_ERRORS = [
+  "NOT_READY",
+  "UNAVAILABLE",
+  "TIMEOUT",
+  "PAXOS_NO_QUORUM",
+  "PAXOS_OUTCOME_UNKNOWN",
+  "S3_CONFLICT",
+  "NOT_FOUND",
+  "INPUT_TOO_LARGE",
+] as const;
+
+export const secretOptions = [
+  {
+    name: "secret-key-file",
+    type: "string",
+    value: "FILE",
+    description: "the file that holds its secret",
+  },
+  {
+    name: "secret-key",
+    type: "string",
+    value: "SECRET",
+    description: "its secret; other users of the machine can see a command's options",
+  },
+] as const;
+
+export const statusOptions = [
+  { name: "disable", type: "flag", description: "turn it off, and keep it" },
+  { name: "enable", type: "flag", description: "turn it on again" },
+] as const;
+
+export const namesText = (names: readonly string[]): string => names.map(quoteIfUnsafe).join(" ");
+
+export function isDisabledBy({
+  disable,
+  enable,
+}: Context<typeof statusOptions>["options"]): boolean | undefined {
+  if (disable && enable)
+    throw new EngineError("USAGE", "--disable and --enable exclude each other");
+  return disable || (enable ? false : undefined);
+}
+
+/** The secret that an option gives, if any. */
+export async function secretFrom({
+  "secret-key": given,
+  "secret-key-file": file,
+}: Context<typeof secretOptions>["options"]): Promise<string | undefined> {
+  if (file === undefined) return given;
+  if (given !== undefined)
+    throw new EngineError("USAGE", "--secret-key and --secret-key-file are mutually exclusive");
+  const text = await readText(file, SECRET_FILE_LIMIT).catch((cause: unknown) => {
+    if (cause instanceof EngineError) throw cause;
+    throw new EngineError("NOT_FOUND", `cannot read the secret in ${file}`, { cause });
+  });
+  return text.replace(/\r?\n$/, "");
+}
+
+/** Sends a change, and returns the secrets that the cluster has generated for it. */
+export async function changeIdentities(
+  ctx: Pick<Context, "cluster" | "timeoutMs">,
+  changes: Declaration,
+  expects?: "absent" | "present",
+): Promise<Map<string, string>> {
+  const cluster = await resolveCluster(ctx.cluster);
+  const body = { changes, expects };
+  const { secrets } = await requestCluster(cluster, "POST /s3/identities", ctx.timeoutMs, { body });
+  return new Map(Object.entries(secrets));
+}

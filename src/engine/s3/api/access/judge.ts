@@ -1,0 +1,92 @@
+/**
+ * The evaluator of policies: what a list of statements says of one action of one request. The
+ * statements may be those of a bucket's policy, of a user's policies, or of an inline policy.
+ */
+import { findVersion } from "../../metadata/objects.ts";
+import type { Bucket, NameValues } from "../../metadata/schema.ts";
+import type { Right } from "../auth/keys.ts";
+import type { S3Call } from "../call.ts";
+import { type Action, denyingActions, isObjectAction, versionedAction } from "./actions.ts";
+import type { Condition } from "./conditions.ts";
+import {
+  conditionValues,
+  isWriteCondition,
+  type PolicyContext,
+  variesByObject,
+} from "./context.ts";
+import type { Policy, Statement } from "./policy.ts";
+
+export type Effect = "allow" | "deny" | null;
+
+export type AccessCheck = {
+  readonly action: Action;
+  /** The object's key, or the prefix of a listing. */
+  readonly key?: string | undefined;
+  readonly versionId?: string | null | undefined;
+  readonly etag?: string | undefined;
+  /** The right that a grant needs, if it is not the action's usual one. */
+  readonly right?: Right | null;
+  /** True if the values to write are in the still unread body. The operation checks again after reading it. */
+  readonly isBodyUnread?: boolean;
+};
+
+export class PolicyJudge {
+  private readonly call: S3Call;
+  private readonly name: string;
+  private readonly bucket: Bucket | null;
+  private readonly headers: S3Call["headers"];
+  /** Caches, by action and prefix, the conditions that are the same for every object of the request. */
+  private readonly settled = new Map<string, Map<Condition, boolean>>();
+
+  /** `name` is the bucket's, or empty for an action that concerns no bucket. */
+  constructor(call: S3Call, name: string, bucket: Bucket | null, headers = call.headers) {
+    this.call = call;
+    this.name = name;
+    this.bucket = bucket;
+    this.headers = headers;
+  }
+
+  effectOf(ask: AccessCheck, policy: Policy): Effect {
+    if (policy.length === 0) return null;
+    const { action, key, versionId = null } = ask;
+    const resource = isObjectAction(action) ? `${this.name}/${key}` : this.name;
+    const allowing = [versionId === null ? action : versionedAction(action)];
+    const denying = denyingActions(action, versionId !== null);
+    const context = this.contextOf(ask);
+    // The parts of an upload do not repeat its headers, which were checked when it began.
+    const isPart = action === "PutObject" && this.call.query.has("uploadId");
+    const isWriteUnknown = isPart || ask.isBodyUnread === true;
+    const applies = ({ isAllow, actions, covers, conditions }: Statement): boolean =>
+      (isAllow ? allowing : denying).some((each) => actions.has(each)) &&
+      covers(resource) &&
+      conditions.every((each) =>
+        isWriteUnknown && isWriteCondition(each.key) ? isAllow : this.holds(each, context),
+      );
+    const found = policy.filter(applies);
+    if (found.length === 0) return null;
+    return found.every(({ isAllow }) => isAllow) ? "allow" : "deny";
+  }
+
+  contextOf({ action, key, versionId = null, etag }: AccessCheck): PolicyContext {
+    const { call, headers, bucket } = this;
+    let tags: NameValues | null = isObjectAction(action) ? null : [];
+    const existingTags = (): NameValues => {
+      tags ??= call.services.table.deps.read(
+        (rows) => (bucket && findVersion(rows, bucket, key ?? "", versionId))?.version.tags ?? [],
+      );
+      return tags;
+    };
+    const prefix = isObjectAction(action) ? undefined : key;
+    return { call, headers, action, prefix, versionId: versionId ?? undefined, etag, existingTags };
+  }
+
+  holds(condition: Condition, context: PolicyContext): boolean {
+    const evaluate = (): boolean => condition.holds(conditionValues(condition, context));
+    if (variesByObject(condition.key)) return evaluate();
+    const { action, prefix } = context;
+    const id = prefix === undefined ? action : `${action} ${prefix}`;
+    const known = this.settled.get(id) ?? new Map<Condition, boolean>();
+    if (!known.has(condition)) this.settled.set(id, known.set(condition, evaluate()));
+    return known.get(condition) === true;
+  }
+}

@@ -1,0 +1,49 @@
+/**
+ * What an access key may do by its own rights, where no bucket has a say: create and see buckets,
+ * administer, and get temporary keys.
+ */
+import { keyRow, rowKeys } from "../../metadata/schema.ts";
+import { grantsAllow, PRESET_KEY_NAME } from "../auth/keys.ts";
+import type { S3Call } from "../call.ts";
+import { type AccountAction, type Action, REQUIRED_RIGHT } from "./actions.ts";
+import { type Effect, PolicyJudge } from "./judge.ts";
+
+/** What the key's policies say. `isGranted` is whether its holder has the right without any policy. */
+function effectFor(
+  call: S3Call,
+  action: Action | AccountAction,
+  bucket: string,
+  isGranted: boolean,
+): Effect {
+  const identity = call.caller.key?.identity;
+  if (identity === undefined) return isGranted ? "allow" : null;
+  const judge = new PolicyJudge(call, bucket, null);
+  // The evaluator treats any action that it does not know as one on a bucket.
+  const ask = { action: action as Action, key: action === "ListBucket" ? "" : undefined };
+  if (judge.effectOf(ask, identity.denies) === "deny") return "deny";
+  if (identity.inline !== null && judge.effectOf(ask, identity.inline) !== "allow") return null;
+  return isGranted ? "allow" : judge.effectOf(ask, identity.allows);
+}
+
+export function keyAllows(call: S3Call, action: Action, bucket: string): boolean {
+  const right = action === "CreateBucket" ? REQUIRED_RIGHT[action] : null;
+  const isGranted = grantsAllow(call.caller.key?.grants ?? [], right, bucket, null);
+  return effectFor(call, action, bucket, isGranted) === "allow";
+}
+
+/** Whether ListBuckets shows a bucket, unless the bucket's policy says otherwise. */
+export const keySeesBucket = (call: S3Call, bucket: string): boolean =>
+  keyAllows(call, "ListAllMyBuckets", "") ||
+  keyAllows(call, "ListBucket", bucket) ||
+  keyAllows(call, "GetBucketLocation", bucket);
+
+/** Whether the key has the rights of the root key, or of the root user of `cairn server`. */
+function isOfRoot({ services, caller, accessKey }: S3Call): boolean {
+  const holder = caller.key?.identity?.holder ?? accessKey;
+  if (holder === services.keyring.root.accessKey) return true;
+  const row = services.table.deps.read((rows) => rows.get(rowKeys.accessKey(holder), keyRow));
+  return services.minio !== undefined && row?.name === PRESET_KEY_NAME && row.identity === null;
+}
+
+export const accountEffect = (call: S3Call, action: AccountAction): Effect =>
+  effectFor(call, action, "", isOfRoot(call));

@@ -1,0 +1,57 @@
+/**
+ * Establishes who sends a request: it finds the key that the signature names, verifies the signature,
+ * and checks that the key has not expired.
+ */
+import { timeForExpiry } from "../access/context.ts";
+import { ANONYMOUS, type S3Call } from "../call.ts";
+import { S3Error } from "../errors.ts";
+import type { RequestTarget } from "../request.ts";
+import { type SignatureClaim, sigV2Refused, verifyV2, verifyV4 } from "./auth.ts";
+import { checkKeyExpiry, findKey } from "./find-key.ts";
+import { ALGORITHM, parseAmzTime, UNSIGNED_PAYLOAD } from "./sigv4.ts";
+
+export const TOKEN_HEADER = "x-amz-security-token";
+
+/** Verifies a claim, and makes its key the caller. It does not check whether the key has expired. */
+export function authenticate(
+  call: S3Call,
+  target: RequestTarget,
+  claim: SignatureClaim | null,
+): void {
+  const { request, services } = call;
+  const token = request.headers.get(TOKEN_HEADER);
+  const payloadHash = request.headers.get("x-amz-content-sha256") ?? UNSIGNED_PAYLOAD;
+  if (claim === null) {
+    if (token) throw new S3Error("InvalidToken", "A session token needs a signature.");
+    call.caller = { ...ANONYMOUS, payloadHash };
+    return;
+  }
+  if (!("scope" in claim || services.signatureV2)) throw sigV2Refused();
+  const key = services.table.deps.read((rows) =>
+    findKey(services.keyring, rows, claim.accessKey, token),
+  );
+  if (key === null)
+    throw new S3Error("InvalidAccessKeyId", undefined, {
+      fields: { AWSAccessKeyId: claim.accessKey },
+    });
+  const place = request.headers.has("authorization") ? "REST-HEADER" : "REST-QUERY-STRING";
+  if ("scope" in claim) {
+    const { time, scope, signature: seed } = claim;
+    const signer = { key: services.keyring.signingKeyOf(key, scope), time, scope };
+    verifyV4(request, target, claim, signer);
+    const signature = { version: ALGORITHM, place, signedMs: parseAmzTime(time) } as const;
+    call.caller = { key, signature, payloadHash: claim.payloadHash, signing: { signer, seed } };
+  } else {
+    verifyV2(request, target, claim, key.secretKey);
+    const signature = { version: "AWS", place, signedMs: Number.NaN } as const;
+    call.caller = { key, signature, payloadHash, signing: null };
+  }
+}
+
+export const canExpire = ({ caller }: S3Call): boolean => caller.key?.identity?.expiresMs != null;
+
+/** Throws if the caller's key has expired by the voters' time. */
+export async function refuseExpiredKey(call: S3Call): Promise<void> {
+  if (call.caller.key !== null && canExpire(call))
+    checkKeyExpiry(call.caller.key, await timeForExpiry(call));
+}

@@ -1,0 +1,124 @@
+/**
+ * One signed request to MinIO's admin API, as its operations see it.
+ */
+import { lenientText } from "../../../base/bytes.ts";
+import { tryJsonObject } from "../../../base/json-text.ts";
+import { toPromise } from "../../../host/task.ts";
+import type { Directory } from "../../identity/directory.ts";
+import { editIdentities, readDirectory } from "../../identity/edit.ts";
+import type { AccountAction } from "../access/actions.ts";
+import { accountEffect } from "../access/key-rights.ts";
+import type { S3Call } from "../call.ts";
+import { S3Error } from "../errors.ts";
+import { openEnvelope } from "./envelope.ts";
+
+const BODY_BYTES_MAX = 256 * 1_024;
+
+/** An operation: how it answers, and what it does. It must call `require` before anything else. */
+export type AdminOperation = readonly [
+  answer: "json" | "sealed" | "no content",
+  run: (admin: AdminCall) => Promise<unknown>,
+];
+
+/** A refusal with one of MinIO's own codes. */
+export class AdminError extends S3Error {
+  override readonly status: number;
+  readonly minioCode: string;
+
+  constructor(status: number, minioCode: string, message: string) {
+    super("InvalidRequest", message);
+    this.status = status;
+    this.minioCode = minioCode;
+  }
+}
+
+export const invalidArgument = (message: string): AdminError =>
+  new AdminError(400, "XMinioAdminInvalidArgument", message);
+
+/** The fields of a JSON body. A field that is absent, null or empty is undefined. */
+export class Fields {
+  readonly values: Readonly<Record<string, unknown>>;
+
+  constructor(text: string) {
+    const values = tryJsonObject(text);
+    if (values === null)
+      throw new AdminError(400, "XMinioAdminConfigBadJSON", "The body is not a JSON object.");
+    this.values = values;
+  }
+
+  text(name: string): string | undefined {
+    const value = this.values[name] ?? "";
+    if (typeof value !== "string") throw invalidArgument(`${name} must be a string.`);
+    return value || undefined;
+  }
+
+  texts(name: string): string[] {
+    const value = this.values[name] ?? [];
+    if (Array.isArray(value) && value.every((each) => typeof each === "string")) return value;
+    throw invalidArgument(`${name} must be a list of strings.`);
+  }
+}
+
+/** Reads one of MinIO's words for a status. */
+export function isDisabledIn(status: string | undefined): boolean | undefined {
+  if (status === undefined) return undefined;
+  if (/^(enabled|on|disabled|off)$/.test(status)) return /^(disabled|off)$/.test(status);
+  throw invalidArgument("The status must be enabled or disabled.");
+}
+
+export class AdminCall {
+  readonly call: S3Call;
+  /** The access key whose rights the caller has. */
+  readonly holder: string;
+
+  constructor(call: S3Call) {
+    this.call = call;
+    this.holder = call.caller.key?.identity?.holder ?? call.accessKey;
+  }
+
+  /**
+   * Throws unless the caller may do one of these. A user needs no Allow for what it is the `owner` of,
+   * but a service account does: otherwise it could make itself a key without its inline policy.
+   */
+  require(actions: AccountAction | readonly AccountAction[], owner?: string): void {
+    const isOwn = owner === this.holder && this.call.caller.key?.identity?.kind === "user";
+    for (const action of [actions].flat()) {
+      const effect = accountEffect(this.call, action);
+      if (effect === "allow" || (isOwn && effect === null)) return;
+    }
+    throw new S3Error("AccessDenied", `Access Denied. This takes ${[actions].flat()[0]}.`);
+  }
+
+  parameter(name: string): string {
+    const value = this.call.query.get(name);
+    if (!value) throw invalidArgument(`The parameter ${name} is missing.`);
+    return value;
+  }
+
+  /** The values of a parameter that may be repeated. */
+  parameters(name: string): string[] {
+    return new URLSearchParams(this.call.request.target.replace(/^[^?]*/, "")).getAll(name);
+  }
+
+  async text(): Promise<string> {
+    return lenientText(await this.call.payload(BODY_BYTES_MAX).bytes());
+  }
+
+  async sealedFields(): Promise<Fields> {
+    const body = await this.call.payload(BODY_BYTES_MAX).bytes();
+    const plain = await openEnvelope(this.call.caller.key?.secretKey ?? "", body);
+    return new Fields(plain === null ? "" : lenientText(plain));
+  }
+
+  read(): Promise<Directory> {
+    return toPromise(readDirectory(this.call.services));
+  }
+
+  edit<T>(change: (directory: Directory) => T): Promise<T> {
+    const task = editIdentities(this.call.services, this.call.accessKey, (directory) => {
+      this.call.checkMayCommit();
+      return change(directory);
+    });
+    return toPromise(task);
+  }
+}

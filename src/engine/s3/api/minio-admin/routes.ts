@@ -1,0 +1,80 @@
+/**
+ * MinIO's admin API below `/minio/admin/` on the S3 port (docs/reference/identities.md). It is a thin
+ * translation into `s3/identity`. Every other route of that API is refused.
+ */
+import { utf8 } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { IdentityError, type IdentityFault } from "../../identity/directory.ts";
+import { ALGORITHM } from "../auth/sigv4.ts";
+import { findBucket, type S3Call } from "../call.ts";
+import { S3Error } from "../errors.ts";
+import type { S3Response } from "../request.ts";
+import type { S3Route } from "../routes.ts";
+import { ACCOUNT_OPERATIONS } from "./accounts.ts";
+import { AdminCall, AdminError, type AdminOperation, invalidArgument } from "./admin-call.ts";
+import { sealEnvelope } from "./envelope.ts";
+import { POLICY_OPERATIONS } from "./policies.ts";
+import { SERVER_OPERATIONS } from "./server.ts";
+import { USER_OPERATIONS } from "./users.ts";
+
+const OPERATIONS: ReadonlyMap<string, AdminOperation> = new Map(
+  [USER_OPERATIONS, POLICY_OPERATIONS, ACCOUNT_OPERATIONS, SERVER_OPERATIONS].flatMap((each) =>
+    Object.entries(each),
+  ),
+);
+
+const MINIO_CODES: Readonly<Record<IdentityFault, readonly [status: number, code: string]>> = {
+  "no user": [404, "XMinioAdminNoSuchUser"],
+  "no service account": [404, "XMinioInvalidIAMCredentials"],
+  "no group": [404, "XMinioAdminNoSuchGroup"],
+  "no policy": [404, "XMinioAdminNoSuchPolicy"],
+  "name taken": [400, "XMinioIAMServiceAccountNotAllowed"],
+  "group in use": [400, "XMinioAdminGroupNotEmpty"],
+  "policy in use": [400, "XMinioIAMPolicyInUse"],
+  "bad policy": [400, "XMinioMalformedIAMPolicy"],
+};
+
+/** Returns the route of a request to the admin API, or null for any other request. */
+export function adminRouteOf(call: S3Call): S3Route | null {
+  const { bucketName, key, headers, request } = call;
+  if (bucketName !== "minio" || !/^(admin|kms)\/v\d/.test(key)) return null;
+  // A bucket may have that name. Its objects must not swallow a command such as disabling a user.
+  const isBucket = call.read((rows) => findBucket(rows, bucketName)) !== null;
+  if (isBucket && headers.get("user-agent")?.includes("madmin") !== true) return null;
+  const operation = OPERATIONS.get(`${request.method} ${key.replace(/^admin\/v[34]\//, "")}`);
+  if (operation === undefined)
+    throw new S3Error(
+      "NotImplemented",
+      "This is Cairn. Of MinIO's admin API it has users, groups, policies, access keys, quotas and info. For the rest, see `cairn help`.",
+    );
+  const run = (): Promise<S3Response> => answer(call, operation).catch(rethrowAsMinio);
+  return { name: "Admin", access: "key", run, parameters: [], conditions: [] };
+}
+
+async function answer(call: S3Call, [form, run]: AdminOperation): Promise<S3Response> {
+  const { key, signature } = call.caller;
+  // Version 2 does not sign these parameters, and a presigned URL does not sign the body.
+  if (key === null || signature?.version !== ALGORITHM || signature.place !== "REST-HEADER")
+    throw new S3Error("AccessDenied", "The admin API needs Signature Version 4 in a header.");
+  const body = JSON.stringify(await run(new AdminCall(call))) ?? "";
+  if (form === "no content") return { status: 204, headers: {} };
+  const headers = { "content-type": "application/json", "cache-control": "no-store" };
+  if (form === "json") return { status: 200, headers, body };
+  const sealed = await sealEnvelope(key.secretKey, utf8(body), call.services.random);
+  return { status: 200, headers, body: sealed };
+}
+
+function rethrowAsMinio(error: unknown): never {
+  if (error instanceof IdentityError)
+    throw new AdminError(...MINIO_CODES[error.fault], error.message);
+  if (!(error instanceof EngineError)) throw error;
+  if (error.code === "NOT_ALLOWED") throw new S3Error("AccessDenied", error.message);
+  throw error.code === "USAGE" ? invalidArgument(error.message) : error;
+}
+
+export function adminErrorResponse(error: S3Error, id: string): S3Response {
+  const Code = error instanceof AdminError ? error.minioCode : error.code;
+  const headers = { "content-type": "application/json", ...error.extras.headers };
+  const body = JSON.stringify({ Code, Message: error.message, RequestId: id });
+  return { status: error.status, headers, body };
+}

@@ -1,0 +1,161 @@
+/**
+ * A document that says what some policies, groups, users and service accounts are to be
+ * (docs/reference/identities.md). A node's settings have one, and `cairn s3` sends one for each change.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { KEY_RANDOM_BYTES, makeCredentials, PRESET_KEY_NAME } from "../api/auth/keys.ts";
+import {
+  type AccountChange,
+  type Directory,
+  type GroupChange,
+  IdentityError,
+  type UserChange,
+} from "./directory.ts";
+
+/** Entries by name. Null deletes one. */
+type Section<T> = Readonly<Record<string, T | null>>;
+/** A policy, as an object or as its JSON. */
+type PolicyDocument = string | object;
+type Account = Omit<AccountChange, "policy" | "expiresMs"> & {
+  readonly policy?: PolicyDocument | null | undefined;
+  /** A time in ISO 8601, or null for never. */
+  readonly expires?: string | null | undefined;
+};
+export type Declaration = {
+  readonly policies?: Section<PolicyDocument>;
+  readonly groups?: Section<GroupChange>;
+  readonly users?: Section<UserChange>;
+  readonly serviceAccounts?: Section<Account>;
+};
+/** Whether the entries must be new or must exist. With `settings`, each key has its secret and is labelled. */
+export type DeclarationMode = "absent" | "present" | "settings" | undefined;
+
+type FieldType = readonly [what: string, fits: (value: unknown) => boolean];
+const isObject = (value: unknown): value is Record<string, unknown> =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
+const isText = (value: unknown): value is string => typeof value === "string";
+const TEXT: FieldType = ["a string", isText];
+const FLAG: FieldType = ["true or false", (value) => typeof value === "boolean"];
+const NAMES: FieldType = [
+  "a list of names",
+  (value) => Array.isArray(value) && value.every(isText),
+];
+const POLICY: FieldType = [
+  "a policy",
+  (value) => value === null || isText(value) || isObject(value),
+];
+const TIME: FieldType = [
+  "a time such as 2030-01-31T00:00:00Z",
+  (value) =>
+    value === null ||
+    (isText(value) &&
+      /^\d{4}-\d\d-\d\d(T.*(Z|[+-]\d\d:\d\d))?$/.test(value) &&
+      Date.parse(value) >= 0),
+];
+
+const GROUP = { policies: NAMES, isDisabled: FLAG };
+const KEY = { secret: TEXT, name: TEXT, isDisabled: FLAG };
+const SECTIONS: Readonly<Record<keyof Declaration, Readonly<Record<string, FieldType>> | null>> = {
+  policies: null,
+  groups: GROUP,
+  users: { ...KEY, ...GROUP, groups: NAMES },
+  serviceAccounts: { ...KEY, parent: TEXT, policy: POLICY, expires: TIME, description: TEXT },
+};
+
+/** The fields of an object. An unknown one is refused, since it may be a restriction that is misspelt. */
+function entriesOf(path: string, value: unknown, known?: object): [string, unknown][] {
+  if (!isObject(value)) throw new EngineError("USAGE", `${path} must map names to values`);
+  const other = known && Object.keys(value).find((name) => !Object.hasOwn(known, name));
+  if (other === undefined) return Object.entries(value);
+  const expected = Object.keys(known ?? {}).join(", ");
+  throw new EngineError(
+    "USAGE",
+    `${path} has ${JSON.stringify(other)}, expected any of ${expected}`,
+  );
+}
+
+function checkField(path: string, value: unknown, [what, fits]: FieldType): void {
+  if (!fits(value)) throw new EngineError("USAGE", `${path} must be ${what}`);
+}
+
+/** Checks the form of a declaration. Throws USAGE. */
+export function declarationIn(document: unknown): Declaration {
+  for (const [section, entries] of entriesOf("the document", document, SECTIONS)) {
+    const fields = SECTIONS[section as keyof Declaration];
+    for (const [name, entry] of entriesOf(section, entries)) {
+      const path = `${section}.${name}`;
+      if (fields === null) checkField(path, entry, POLICY);
+      else if (entry !== null)
+        for (const [field, value] of entriesOf(path, entry, fields))
+          checkField(`${path}.${field}`, value, fields[field] ?? TEXT);
+    }
+  }
+  return document as Declaration;
+}
+
+const policyTextOf = (policy: PolicyDocument): string =>
+  isText(policy) ? policy : JSON.stringify(policy);
+
+/** Applies a declaration. Returns the secrets that it has generated for new keys that lack one. */
+export function applyDeclaration(
+  directory: Directory,
+  { policies = {}, groups = {}, users = {}, serviceAccounts = {} }: Declaration,
+  mode: DeclarationMode,
+): Record<string, string> {
+  const secrets: [string, string][] = [];
+  function each<T>(
+    section: Section<T>,
+    exists: (name: string) => unknown,
+    mustExist: (name: string) => unknown,
+    set: (name: string, entry: T) => void,
+  ): string[] {
+    return Object.entries(section).flatMap(([name, entry]) => {
+      if (mode === "present") mustExist(name);
+      if (mode === "absent" && exists(name))
+        throw new IdentityError("name taken", `${name} exists already`);
+      if (entry === null) return exists(name) || mode === "present" ? name : [];
+      set(name, entry);
+      return [];
+    });
+  }
+  const completed = <T extends UserChange>(name: string, entry: T): T => {
+    if (mode === "settings") return { ...entry, name: entry.name ?? PRESET_KEY_NAME };
+    if (entry.secret !== undefined || directory.find(name) !== null) return entry;
+    const { secretKey } = makeCredentials(directory.random(KEY_RANDOM_BYTES));
+    secrets.push([name, secretKey]);
+    return { ...entry, secret: secretKey };
+  };
+  const oldPolicies = each(
+    policies,
+    (name) => directory.policies.get(name),
+    (name) => directory.policyText(name),
+    (name, policy) => directory.setPolicy(name, policyTextOf(policy)),
+  );
+  const oldGroups = each(
+    groups,
+    (name) => directory.groups.get(name),
+    (name) => directory.group(name),
+    (name, group) => directory.setGroup(name, group),
+  );
+  const oldUsers = each(
+    users,
+    (name) => directory.find(name)?.identity.parent === null,
+    (name) => directory.user(name),
+    (name, user) => directory.setUser(name, completed(name, user)),
+  );
+  const oldAccounts = each(
+    serviceAccounts,
+    (name) => directory.find(name)?.identity.parent,
+    (name) => directory.account(name),
+    (name, { policy, expires, ...account }) =>
+      directory.setAccount(name, {
+        ...completed(name, account),
+        policy: policy === null || policy === undefined ? policy : policyTextOf(policy),
+        expiresMs: isText(expires) ? Date.parse(expires) : expires,
+      }),
+  );
+  for (const name of [...oldAccounts, ...oldUsers]) directory.deleteKey(name);
+  for (const name of oldGroups) directory.deleteGroup(name);
+  for (const name of oldPolicies) directory.deletePolicy(name);
+  return Object.fromEntries(secrets);
+}

@@ -1,0 +1,318 @@
+/**
+ * Users, service accounts, groups and named policies, and the rules for changing them
+ * (docs/design/identities.md). `cairn s3`, a node's settings and MinIO's admin API all go through
+ * here. It works on a copy in memory, which `edit.ts` reads and commits.
+ */
+import { fromUtf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { BUILT_IN_POLICIES, compactPolicy } from "../api/access/named-policy.ts";
+import type { Keyring } from "../api/auth/keys.ts";
+import type { Random } from "../api/data/cipher.ts";
+import { S3Error } from "../api/errors.ts";
+import {
+  type GroupRow,
+  groupRow,
+  type IdentityWrite,
+  identityKeys,
+  isParentGone,
+  policyRow,
+} from "../metadata/identities.ts";
+import { NO_VALUE } from "../metadata/rows.ts";
+import {
+  ATTACHED_COUNT_MAX,
+  type Identity,
+  INLINE_POLICY_BYTES_MAX,
+  KEY_NAME_BYTES_MAX,
+  type KeyRow,
+  keyRow,
+  POLICY_BYTES_MAX,
+  rowKeys,
+} from "../metadata/schema.ts";
+import { credentialsIn, isLine } from "./credentials.ts";
+import { RowMap } from "./row-map.ts";
+
+const IDENTITY_COUNT_MAX = 10_000;
+const ACCOUNTS_PER_PARENT_MAX = 1_000;
+const GROUP_COUNT_MAX = 1_000;
+const POLICY_COUNT_MAX = 1_000;
+/** How long a deleted key keeps its row, by which the leader refuses writes that began earlier. */
+const DELETED_KEPT_MS = 86_400_000;
+const TIDIED_COUNT_MAX = 100;
+
+const CODES = {
+  "no user": "NOT_FOUND",
+  "no service account": "NOT_FOUND",
+  "no group": "NOT_FOUND",
+  "no policy": "NOT_FOUND",
+  "name taken": "S3_CONFLICT",
+  "group in use": "S3_CONFLICT",
+  "policy in use": "S3_CONFLICT",
+  "bad policy": "USAGE",
+} as const;
+export type IdentityFault = keyof typeof CODES;
+
+/** A refusal that MinIO's admin API has a code of its own for. */
+export class IdentityError extends EngineError {
+  readonly fault: IdentityFault;
+
+  constructor(fault: IdentityFault, detail: string) {
+    super(CODES[fault], detail);
+    this.fault = fault;
+  }
+}
+
+export type IdentityRow = KeyRow & { readonly identity: Identity };
+/** In each change, a field that is undefined stays as it is. */
+type Change<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | undefined };
+export type GroupChange = Change<{ policies: readonly string[]; isDisabled: boolean }>;
+export type UserChange = GroupChange &
+  Change<{ secret: string; groups: readonly string[]; name: string }>;
+export type AccountChange = Change<{
+  parent: string;
+  secret: string;
+  policy: string | null;
+  expiresMs: number | null;
+  isDisabled: boolean;
+  name: string;
+  description: string;
+}>;
+
+const NEW_IDENTITY: Identity = {
+  ...{ generation: 0, isDisabled: false, policies: [], groups: [] },
+  ...{ parent: null, inlinePolicy: null, expiresMs: null, description: "" },
+};
+
+const usage = (text: string): EngineError => new EngineError("USAGE", text);
+const missing = (kind: "user" | "service account" | "group" | "policy", name: string): Error =>
+  new IdentityError(`no ${kind}`, `there is no ${kind} ${JSON.stringify(name.slice(0, 200))}`);
+
+function checkName(what: string, name: string): void {
+  if (!isLine(name, 1, 128) || name.includes(",") || name.trim() !== name)
+    throw usage(`the name of a ${what} is one line of at most 128 bytes, without a comma`);
+}
+
+function checkCount(what: string, count: number, countMax: number): void {
+  if (count > countMax) throw usage(`there can be at most ${countMax} ${what}`);
+}
+
+/** Checks a policy, and returns the text to store. */
+export function checkedPolicy(text: string, bytesMax = POLICY_BYTES_MAX): string {
+  try {
+    return compactPolicy(text, bytesMax);
+  } catch (error) {
+    throw error instanceof S3Error ? new IdentityError("bad policy", error.message) : error;
+  }
+}
+
+export class Directory {
+  readonly keys = new RowMap(rowKeys.accessKey, keyRow);
+  readonly groups = new RowMap(identityKeys.group, groupRow);
+  readonly policies = new RowMap(identityKeys.policy, policyRow);
+  readonly revision: number;
+  readonly random: Random;
+  private readonly keyring: Keyring;
+  private readonly nowMs: number;
+
+  constructor(revision: number, nowMs: number, keyring: Keyring, random: Random) {
+    this.revision = revision;
+    this.nowMs = nowMs;
+    this.keyring = keyring;
+    this.random = random;
+  }
+
+  writes(): IdentityWrite[] {
+    return [this.keys, this.groups, this.policies].flatMap((each) => each.writes());
+  }
+
+  /** The user or service account of that name, or null. A service account ends with its parent. */
+  find(name: string): IdentityRow | null {
+    const row = this.keys.get(name);
+    if (!row?.identity || row.isRevoked) return null;
+    const { parent, generation } = row.identity;
+    const isOrphan = parent !== null && isParentGone(this.keys.get(parent), generation);
+    return isOrphan ? null : (row as IdentityRow);
+  }
+
+  /** All users and service accounts. */
+  all(): [string, IdentityRow][] {
+    return this.keys.entries().filter(([name]) => this.find(name)) as [string, IdentityRow][];
+  }
+
+  users(): [string, IdentityRow][] {
+    return this.all().filter(([, { identity }]) => identity.parent === null);
+  }
+
+  user(name: string): IdentityRow {
+    const row = this.find(name);
+    if (row?.identity.parent !== null) throw missing("user", name);
+    return row;
+  }
+
+  account(name: string): IdentityRow {
+    const row = this.find(name);
+    if (!row?.identity.parent) throw missing("service account", name);
+    return row;
+  }
+
+  group(name: string): GroupRow {
+    const row = this.groups.get(name);
+    if (row === null) throw missing("group", name);
+    return row;
+  }
+
+  /** The users in each group. */
+  members(): Map<string, string[]> {
+    const found = new Map<string, string[]>(this.groups.entries().map(([name]) => [name, []]));
+    for (const [name, { identity }] of this.users())
+      for (const group of identity.groups) found.get(group)?.push(name);
+    return found;
+  }
+
+  policyNames(): string[] {
+    const stored = this.policies.entries().map(([name]) => name);
+    return [...new Set([...BUILT_IN_POLICIES.keys(), ...stored])].sort();
+  }
+
+  policyText(name: string): string {
+    const text = this.policies.get(name)?.text ?? BUILT_IN_POLICIES.get(name);
+    if (text === undefined) throw missing("policy", name);
+    return text;
+  }
+
+  /** The users and groups that have each policy. */
+  attachments(): Map<string, { users: string[]; groups: string[] }> {
+    const found: ReturnType<Directory["attachments"]> = new Map(
+      this.policyNames().map((name) => [name, { users: [], groups: [] }]),
+    );
+    for (const [name, { identity }] of this.all())
+      for (const policy of identity.policies) found.get(policy)?.users.push(name);
+    for (const [name, { policies }] of this.groups.entries())
+      for (const policy of policies) found.get(policy)?.groups.push(name);
+    return found;
+  }
+
+  setPolicy(name: string, given: string): void {
+    checkName("policy", name);
+    const [text, old] = [checkedPolicy(given), this.policies.get(name)];
+    if (old?.text === text) return;
+    const createdMs = old?.createdMs ?? this.nowMs;
+    this.policies.set(name, { text, createdMs, updatedMs: this.nowMs });
+    checkCount("named policies", this.policies.size, POLICY_COUNT_MAX);
+  }
+
+  /** Deletes a policy that nobody has, since the loss of its Deny would widen their rights. */
+  deletePolicy(name: string): void {
+    this.policyText(name);
+    if (this.policies.get(name) === null) throw usage(`the policy ${name} is built in`);
+    const { users = [], groups = [] } = this.attachments().get(name) ?? {};
+    const [holder] = [...users, ...groups];
+    if (holder !== undefined)
+      throw new IdentityError("policy in use", `${holder} still has the policy ${name}`);
+    this.policies.set(name, null);
+  }
+
+  setGroup(name: string, change: GroupChange): void {
+    checkName("group", name);
+    const old = this.groups.get(name) ?? NEW_IDENTITY;
+    const policies = this.attached(change.policies ?? old.policies);
+    this.groups.set(name, { policies, isDisabled: change.isDisabled ?? old.isDisabled });
+    checkCount("groups", this.groups.size, GROUP_COUNT_MAX);
+  }
+
+  deleteGroup(name: string): void {
+    this.group(name);
+    const [member] = this.members().get(name) ?? [];
+    if (member !== undefined)
+      throw new IdentityError("group in use", `${member} is still in the group ${name}`);
+    this.groups.set(name, null);
+  }
+
+  setUser(name: string, change: UserChange): void {
+    const old = this.find(name)?.identity ?? { ...NEW_IDENTITY, generation: this.revision + 1 };
+    if (old.parent !== null) throw new IdentityError("name taken", `${name} is a service account`);
+    const groups = [...new Set(change.groups ?? old.groups)].sort();
+    checkCount("groups for a user", groups.length, ATTACHED_COUNT_MAX);
+    for (const group of groups) this.group(group);
+    const policies = this.attached(change.policies ?? old.policies);
+    this.setKey(name, change, { ...old, groups, policies });
+  }
+
+  setAccount(name: string, change: AccountChange): void {
+    const old = this.find(name)?.identity ?? this.newAccount(name, change.parent);
+    if (old.parent === null) throw new IdentityError("name taken", `${name} is a user`);
+    if ((change.parent ?? old.parent) !== old.parent)
+      throw new IdentityError("name taken", `${name} is a service account of ${old.parent}`);
+    const { policy = old.inlinePolicy, expiresMs = old.expiresMs } = change;
+    const { description = old.description } = change;
+    if (!isLine(description, 0, 1_024))
+      throw usage("a description is one line of at most 1024 bytes");
+    if (expiresMs !== null && !(Number.isSafeInteger(expiresMs) && expiresMs >= 0))
+      throw usage("the expiry is not a time");
+    const inlinePolicy = policy === null ? null : checkedPolicy(policy, INLINE_POLICY_BYTES_MAX);
+    this.setKey(name, change, { ...old, inlinePolicy, expiresMs, description });
+  }
+
+  /** Deletes a user with its service accounts, or one service account. Their names can be used again. */
+  deleteKey(name: string): void {
+    const row = { sealed: NO_VALUE, grants: [], name: null, identity: NEW_IDENTITY };
+    this.keys.set(name, { ...row, createdMs: this.nowMs, isRevoked: true });
+  }
+
+  /** Deletes some service accounts whose parent is gone, and erases some rows of keys deleted long ago. */
+  tidy(): void {
+    const ended = this.keys.entries().filter(([name, row]) => row.identity && !this.find(name));
+    const due = ended.filter(
+      ([, { isRevoked, createdMs }]) => !isRevoked || createdMs + DELETED_KEPT_MS < this.nowMs,
+    );
+    for (const [name, { isRevoked }] of due.slice(0, TIDIED_COUNT_MAX))
+      if (isRevoked) this.keys.set(name, null);
+      else this.deleteKey(name);
+  }
+
+  private attached(policies: readonly string[]): string[] {
+    const names = [...new Set(policies)].sort();
+    checkCount("policies for a user or a group", names.length, ATTACHED_COUNT_MAX);
+    for (const name of names) this.policyText(name);
+    return names;
+  }
+
+  private newAccount(name: string, parent: string | undefined): Identity {
+    if (parent === undefined) throw usage(`the service account ${name} needs a parent`);
+    const row = this.keys.get(parent);
+    const isAlive = row === null ? parent === this.keyring.root.accessKey : !row.isRevoked;
+    if (!isAlive || row?.identity?.parent) throw missing("user", parent);
+    const siblings = this.all().filter(([, { identity }]) => identity.parent === parent);
+    checkCount("service accounts of one parent", siblings.length + 1, ACCOUNTS_PER_PARENT_MAX);
+    return { ...NEW_IDENTITY, parent, generation: row?.identity?.generation ?? 0 };
+  }
+
+  private setKey(accessKey: string, change: UserChange, given: Identity): void {
+    const old = this.find(accessKey);
+    const isAlone = this.keys.get(accessKey)?.identity === null;
+    if (isAlone || accessKey === this.keyring.root.accessKey)
+      throw new IdentityError(
+        "name taken",
+        `${accessKey} is an access key that is no user's, or was revoked`,
+      );
+    const name = (change.name ?? old?.name) || null;
+    if (!isLine(name ?? "", 0, KEY_NAME_BYTES_MAX))
+      throw usage(`a key's name is one line of at most ${KEY_NAME_BYTES_MAX} bytes`);
+    const identity = { ...given, isDisabled: change.isDisabled ?? given.isDisabled };
+    const sealed = this.sealedSecret(accessKey, change.secret, old?.sealed);
+    const { grants = [], createdMs = this.nowMs } = old ?? {};
+    this.keys.set(accessKey, { sealed, grants, createdMs, isRevoked: false, name, identity });
+    if (old === null && this.keys.size > IDENTITY_COUNT_MAX)
+      checkCount("users and service accounts", this.all().length, IDENTITY_COUNT_MAX);
+  }
+
+  private sealedSecret(accessKey: string, secretKey?: string, old?: Uint8Array): Uint8Array {
+    if (secretKey === undefined) {
+      if (old === undefined) throw usage(`${accessKey} is new, and needs a secret`);
+      return old;
+    }
+    credentialsIn({ accessKey, secretKey });
+    const before = old && this.keyring.open("access", accessKey, old);
+    const isSame = old && before && fromUtf8(before) === secretKey;
+    return isSame ? old : this.keyring.seal({ accessKey, secretKey }, this.random);
+  }
+}

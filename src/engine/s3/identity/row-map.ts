@@ -1,0 +1,58 @@
+/**
+ * Rows of one kind, read into memory by name. It remembers what was read, and gives the changes as
+ * the writes of an `identities` command.
+ */
+import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
+import { sha256 } from "../../base/sha256.ts";
+import type { RecordCodec } from "../../wire/record.ts";
+import type { IdentityWrite } from "../metadata/identities.ts";
+import type { S3Row } from "../metadata/rows.ts";
+
+export class RowMap<T> {
+  readonly prefix: Uint8Array;
+  private readonly keyOf: (name: string) => Uint8Array;
+  private readonly codec: RecordCodec<T>;
+  private readonly values = new Map<string, T>();
+  private readonly stored = new Map<string, Uint8Array>();
+  private readonly changed = new Set<string>();
+
+  constructor(keyOf: (name: string) => Uint8Array, codec: RecordCodec<T>) {
+    this.prefix = keyOf("");
+    this.keyOf = keyOf;
+    this.codec = codec;
+  }
+
+  get size(): number {
+    return this.values.size;
+  }
+
+  load({ key, value }: S3Row): void {
+    const name = fromUtf8(key.slice(this.prefix.length));
+    this.stored.set(name, value.slice());
+    this.values.set(name, this.codec.decode(value));
+  }
+
+  get(name: string): T | null {
+    return this.values.get(name) ?? null;
+  }
+
+  entries(): [string, T][] {
+    return [...this.values];
+  }
+
+  /** Sets a row, or deletes it if `value` is null. */
+  set(name: string, value: T | null): void {
+    if (value === null) this.values.delete(name);
+    else this.values.set(name, value);
+    this.changed.add(name);
+  }
+
+  writes(): IdentityWrite[] {
+    return [...this.changed].flatMap((name) => {
+      const value = this.get(name);
+      const [was = null, now] = [this.stored.get(name), value && this.codec.encode(value)];
+      const isSame = was === null || now === null ? was === now : equalBytes(was, now);
+      return isSame ? [] : { key: this.keyOf(name), was: was && sha256(was), now };
+    });
+  }
+}
