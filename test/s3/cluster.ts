@@ -8,7 +8,11 @@ import aws4 from "aws4";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { Ready } from "../node/up-bench.ts";
 
-export type Keys = { readonly accessKey: string; readonly secretKey: string; readonly token?: string };
+export type Keys = {
+  readonly accessKey: string;
+  readonly secretKey: string;
+  readonly token?: string;
+};
 type Up = { readonly ready: Ready };
 
 /** The SDK leaves this algorithm to its user. */
@@ -65,7 +69,8 @@ export type Raw = {
   body: string | Uint8Array;
 };
 
-export type Unsigned = Partial<Raw> & Pick<Raw, "method" | "path"> & { signQuery?: boolean; service?: string };
+export type Unsigned = Partial<Raw> &
+  Pick<Raw, "method" | "path"> & { signQuery?: boolean; service?: string };
 
 /** Signed by `aws4`, which shares no code with the gateway. */
 export function signRaw(url: string, keys: Keys, request: Unsigned): Raw {

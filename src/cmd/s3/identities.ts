@@ -157,16 +157,16 @@ const groupList = command({
   },
 });
 
-const policySetter = (verb: "create" | "update", summary: string): CommandSpec =>
+const policySetter = (verb: "create" | "update", summary: string, example: string): CommandSpec =>
   command({
     name: `s3 policy ${verb}`,
     summary,
     details:
-      "The file has the JSON of a policy of MinIO or AWS IAM. One with anything that Cairn cannot enforce is refused whole. For a bucket's own policy, use `cairn s3 bucket policy`.",
+      "The file has the JSON of a policy of MinIO or AWS IAM. One with anything that Cairn cannot enforce is refused whole. For a bucket's own policy, use `cairn s3 bucket policy BUCKET FILE`.",
     args: [...nameArg("policy"), { name: "file", description: "the policy, or - for stdin" }],
     options: [],
     errors,
-    examples: [`cairn s3 policy ${verb} uploads policy.json`],
+    examples: [example],
     async run(ctx) {
       const { name, file } = ctx.args;
       const policies = { [name]: await textOf(file) };
@@ -220,7 +220,7 @@ const deleter = (
     args: nameArg(what),
     options: [],
     errors: [...errors, "NEEDS_ANSWER"],
-    examples: [`cairn s3 ${what} delete ${example} --yes`],
+    examples: [example],
     async run(ctx) {
       const [{ name }, shown] = [ctx.args, quoteIfUnsafe(ctx.args.name)];
       if (!(await ctx.confirm(`Delete the ${what} ${shown}. This cannot be undone.`))) return;
@@ -233,14 +233,32 @@ export const identityCommands: readonly CommandSpec[] = [
   userCreate,
   userList,
   userUpdate,
-  deleter("user", "users", "alice", "with its service accounts and temporary keys"),
+  deleter(
+    "user",
+    "users",
+    "cairn s3 user delete alice --yes",
+    "with its service accounts and temporary keys",
+  ),
   groupCreate,
   groupList,
   groupUpdate,
-  deleter("group", "groups", "staff", "that has no users"),
-  policySetter("create", "Create a named policy, for users and groups"),
+  deleter("group", "groups", "cairn s3 group delete staff --yes", "that has no users"),
+  policySetter(
+    "create",
+    "Create a named policy, for users and groups",
+    "cairn s3 policy create uploads policy.json",
+  ),
   policyList,
   policyShow,
-  policySetter("update", "Replace a named policy, for all who have it"),
-  deleter("policy", "policies", "uploads", "that no user or group has"),
+  policySetter(
+    "update",
+    "Replace a named policy, for all who have it",
+    "cairn s3 policy update uploads policy.json",
+  ),
+  deleter(
+    "policy",
+    "policies",
+    "cairn s3 policy delete uploads --yes",
+    "that no user or group has",
+  ),
 ];

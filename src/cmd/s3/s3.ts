@@ -6,8 +6,8 @@ import { s3Audit } from "./audit/audit.ts";
 import { bucketAudit } from "./audit/bucket.ts";
 import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
-import { s3Import } from "./import.ts";
 import { identityCommands } from "./identities.ts";
+import { s3Import } from "./import.ts";
 import { keyCreate, keyList, keyRevoke, keyUpdate } from "./keys.ts";
 import {
   bucketCreate,

@@ -195,14 +195,21 @@ export class S3Call {
   checkMayCommit(): void {
     if (this.request.isGone())
       throw new S3Error("RequestTimeout", "The client closed the connection.");
+    this.currentKey();
+  }
+
+  /** The caller's key with the rights that it has now, or null for an anonymous one. Throws if it has ended. */
+  currentKey(): AccessKey | null {
     const { services, caller } = this;
-    if (caller.key === null) return;
+    if (caller.key === null) return null;
     const { accessKey, identity } = caller.key;
-    const token = identity?.token ?? undefined;
-    if (
-      services.table.deps.read((rows) => findKey(services.keyring, rows, accessKey, token)) === null
-    )
-      throw new S3Error("InvalidAccessKeyId", undefined, { fields: { AWSAccessKeyId: accessKey } });
+    const key = services.table.deps.read((rows) =>
+      findKey(services.keyring, rows, accessKey, identity?.token ?? undefined),
+    );
+    // A user of the same name may have taken the place of a deleted one.
+    if (key !== null && (identity === undefined || key.secretKey === caller.key.secretKey))
+      return key;
+    throw new S3Error("InvalidAccessKeyId", undefined, { fields: { AWSAccessKeyId: accessKey } });
   }
 
   /** Throws if the leader refused the command. */

@@ -85,8 +85,14 @@ export function checkKey(key: string): string {
 export const isBucketName = (name: string): boolean =>
   /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name) && !/\.\.|\.-|-\.|^\d+(\.\d+){3}$/.test(name);
 
-/** The only parameter that may be repeated. A parsed query joins its values with the separator. */
-export const REPEATED_PARAMETER = "events";
+/** The parameters that MinIO's clients repeat. A parsed query joins their values with the separator. */
+export const REPEATED_PARAMETERS: readonly string[] = [
+  "events",
+  "group",
+  "policy",
+  "user",
+  "users",
+];
 export const REPEAT_SEPARATOR = "\n";
 
 export function parseQuery(text: string): Map<string, string> {
@@ -96,7 +102,7 @@ export function parseQuery(text: string): Map<string, string> {
     const [raw = "", ...rest] = pair.replaceAll("+", "%20").split("=");
     const name = uriDecode(raw);
     const [earlier, value] = [query.get(name), uriDecode(rest.join("="))];
-    if (earlier !== undefined && name !== REPEATED_PARAMETER)
+    if (earlier !== undefined && !REPEATED_PARAMETERS.includes(name))
       throw new S3Error("InvalidArgument", `${name} is given twice.`);
     query.set(name, earlier === undefined ? value : earlier + REPEAT_SEPARATOR + value);
   }

@@ -14,7 +14,7 @@ import {
   type PolicyContext,
   variesByObject,
 } from "./context.ts";
-import type { Policy, Statement } from "./policy.ts";
+import type { Policy, Statement } from "./statement.ts";
 
 export type Effect = "allow" | "deny" | null;
 

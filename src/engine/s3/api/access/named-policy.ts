@@ -3,18 +3,12 @@
  * (docs/reference/identities.md). They are written for MinIO, so its rules for actions and resources
  * apply. They are translated here into statements for the one evaluator.
  */
+import { utf8 } from "../../../base/bytes.ts";
 import { ACCOUNT_ACTIONS, REQUIRED_RIGHT, versionedAction } from "./actions.ts";
 import { malformedPolicy, unsupportedInPolicy } from "./conditions.ts";
 import { type Matcher, wildcard } from "./patterns.ts";
-import {
-  fieldsOf,
-  PatternCompiler,
-  type Policy,
-  parseDocument,
-  principalsOf,
-  type Statement,
-  textsOf,
-} from "./policy.ts";
+import { fieldsOf, PatternCompiler, parseDocument, principalsOf, textsOf } from "./policy.ts";
+import type { Policy, Statement } from "./statement.ts";
 
 const ELEMENTS = "Sid Effect Principal Action NotAction Resource NotResource Condition";
 
@@ -188,7 +182,7 @@ export function compactPolicy(text: string, bytesMax: number): string {
   // With the longest name, the patterns are as costly as they can become.
   parseNamedPolicy(text, "u".repeat(128));
   const compact = JSON.stringify(JSON.parse(text));
-  if (Buffer.byteLength(compact) > bytesMax)
+  if (utf8(compact).length > bytesMax)
     throw malformedPolicy(`The policy has more than ${bytesMax} bytes, without its white space.`);
   return compact;
 }

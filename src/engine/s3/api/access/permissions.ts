@@ -16,7 +16,7 @@ import { type Action, denyingActions, REQUIRED_RIGHT, versionedAction } from "./
 import { variesByObject } from "./context.ts";
 import { type AccessCheck, type Effect, PolicyJudge } from "./judge.ts";
 import { keySeesBucket } from "./key-rights.ts";
-import { isPublicPolicy, type Policy } from "./policy.ts";
+import { isPublicPolicy } from "./policy.ts";
 import {
   type Acl,
   aclIn,
@@ -27,6 +27,7 @@ import {
   objectAclOf,
   policyOf,
 } from "./settings.ts";
+import type { Policy } from "./statement.ts";
 
 /** The actions that no policy can deny the root key, so that a bad policy can always be replaced. */
 const ROOT_KEEPS: readonly Action[] = ["GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"];

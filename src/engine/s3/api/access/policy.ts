@@ -19,6 +19,7 @@ import {
   unsupportedInPolicy,
 } from "./conditions.ts";
 import { lengthAfterStar, type Matcher, wildcard } from "./patterns.ts";
+import type { Statement } from "./statement.ts";
 
 /** The limit on the text after a wildcard. It bounds one match, which a DeleteObjects repeats for 1,000 keys. */
 const SEARCHED_LENGTH_MAX = 1_024;
@@ -26,23 +27,12 @@ const NO_RESOURCE = "Action does not apply to any resource(s) in statement";
 const USER_VARIABLES = /\$\{aws:user(name|id)\}/g;
 const STATEMENT_ELEMENTS = "Sid Effect Principal Action Resource NotResource Condition";
 
-/** What the evaluator needs of a statement, in any kind of policy. */
-export type Statement = {
-  readonly isAllow: boolean;
-  /** Access keys, or `*` for everyone. */
-  readonly principals: readonly string[];
-  readonly actions: ReadonlySet<string>;
-  /** Matches the statement's resources against `BUCKET` or `BUCKET/KEY`. */
-  readonly covers: Matcher;
-  readonly conditions: readonly Condition[];
-};
 type BucketStatement = Statement & {
   /** Each entry of the statement's `Action`: its text, and the actions that it matches and that can take effect. */
   readonly entries: readonly { readonly text: string; readonly met: readonly string[] }[];
   /** Whether a node that reads only metadata format 3 would fail on this statement, or ignore a Deny. */
   readonly needsFormat4: boolean;
 };
-export type Policy = readonly Statement[];
 export type BucketPolicy = readonly BucketStatement[];
 
 export function fieldsOf(what: string, value: unknown, known?: string): Record<string, unknown> {

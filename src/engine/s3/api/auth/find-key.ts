@@ -12,7 +12,7 @@ import {
 import type { S3Rows } from "../../metadata/rows.ts";
 import { type Identity, keyRow, rowKeys } from "../../metadata/schema.ts";
 import { BUILT_IN_POLICIES, parseNamedPolicy } from "../access/named-policy.ts";
-import type { Policy } from "../access/policy.ts";
+import type { Policy } from "../access/statement.ts";
 import { S3Error } from "../errors.ts";
 import type { AccessKey, KeyIdentity, Keyring } from "./keys.ts";
 import { openSession, sessionSecretOf } from "./session.ts";

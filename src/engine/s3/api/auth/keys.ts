@@ -8,7 +8,7 @@ import { fromUtf8, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { keyRow, rowKeys } from "../../metadata/schema.ts";
-import type { Policy } from "../access/policy.ts";
+import type { Policy } from "../access/statement.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "../data/cipher.ts";
 import { isBucketName } from "../request.ts";
 import { signingKey } from "./sigv4.ts";

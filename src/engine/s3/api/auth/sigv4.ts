@@ -6,7 +6,7 @@
 import { timingSafeEqual } from "node:crypto";
 import { utf8 } from "../../../base/bytes.ts";
 import type { Signer } from "../data/plans.ts";
-import { REPEAT_SEPARATOR, REPEATED_PARAMETER, uriEncode } from "../request.ts";
+import { REPEAT_SEPARATOR, REPEATED_PARAMETERS, uriEncode } from "../request.ts";
 
 export const ALGORITHM = "AWS4-HMAC-SHA256";
 export const UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD";
@@ -31,7 +31,7 @@ export function sha256Hex(text: string): string {
 export function canonicalQuery(query: Iterable<readonly [string, string]>): string {
   const pairs: [string, string][] = [];
   for (const [name, value] of query)
-    if (name === REPEATED_PARAMETER)
+    if (REPEATED_PARAMETERS.includes(name))
       for (const each of value.split(REPEAT_SEPARATOR)) pairs.push([name, uriEncode(each)]);
     else if (name !== "X-Amz-Signature") pairs.push([uriEncode(name), uriEncode(value)]);
   // MinIO's clients sign repeated values in the order in which they send them.

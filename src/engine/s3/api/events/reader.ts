@@ -7,17 +7,17 @@ import { findVersion } from "../../metadata/objects.ts";
 import type { Action } from "../access/actions.ts";
 import { fetchAgreedTime, policyNeedsTime } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
+import { refuseExpiredKey } from "../auth/caller.ts";
 import { findBucket, type S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 
 /** Looks up the caller's key and bucket again, and throws if the client, the key or the bucket is gone. */
 export async function refreshCall(call: S3Call): Promise<void> {
+  call.caller = { ...call.caller, key: call.currentKey() };
+  await refuseExpiredKey(call);
   if (call.bucketName === "" || policyNeedsTime(call, call.bucketName)) await fetchAgreedTime(call);
   call.checkMayCommit();
   call.read((rows) => {
-    const key = call.services.keyring.find(rows, call.caller.key?.accessKey ?? "");
-    if (key === null) throw new S3Error("InvalidAccessKeyId");
-    call.caller = { ...call.caller, key };
     const bucket = findBucket(rows, call.bucketName);
     if (bucket?.id !== call.found?.id) throw new S3Error("NoSuchBucket");
     call.found = bucket;

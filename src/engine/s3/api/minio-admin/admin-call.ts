@@ -10,6 +10,7 @@ import type { AccountAction } from "../access/actions.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
+import { REPEAT_SEPARATOR } from "../request.ts";
 import { openEnvelope } from "./envelope.ts";
 
 const BODY_BYTES_MAX = 256 * 1_024;
@@ -97,7 +98,7 @@ export class AdminCall {
 
   /** The values of a parameter that may be repeated. */
   parameters(name: string): string[] {
-    return new URLSearchParams(this.call.request.target.replace(/^[^?]*/, "")).getAll(name);
+    return this.call.query.get(name)?.split(REPEAT_SEPARATOR) ?? [];
   }
 
   async text(): Promise<string> {

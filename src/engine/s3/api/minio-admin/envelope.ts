@@ -54,8 +54,8 @@ async function transform(
     "decrypt",
   ]);
   const ivOf = (sequence: number): Uint8Array<ArrayBuffer> => {
-    const iv = Buffer.alloc(12, header.slice(SALT_BYTES + 1));
-    iv.writeUInt32LE(sequence, 8);
+    const iv = Uint8Array.of(...header.slice(SALT_BYTES + 1), 0, 0, 0, 0);
+    new DataView(iv.buffer).setUint32(8, sequence, true);
     return iv;
   };
   const tag = new Uint8Array(await subtle.encrypt({ name, iv: ivOf(0) }, key, new Uint8Array(0)));
