@@ -1,4 +1,4 @@
-/** A real node loses, replaces and empties a disk. The campaign does the same under load. */
+/** A real node loses, replaces and empties a disk. `disks.campaign.test.ts` does the same under load. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { canFreeze } from "./own-disk.ts";
