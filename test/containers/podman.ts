@@ -33,7 +33,7 @@ export async function buildImage(folder: string, mc?: string): Promise<void> {
   const file = join(ROOT, "scripts/containers/Containerfile");
   const context = mc === undefined ? `${ROOT}/dist` : join(folder, "context");
   if (mc !== undefined)
-    await $`mkdir -p ${context} && cp ${ROOT}/dist/cairn ${context} && install -m 644 ${mc} ${context}/mc`;
+    await $`mkdir -p ${context} && cp ${ROOT}/dist/cairn ${context} && cp --no-preserve=mode ${mc} ${context}/mc`;
   const more = mc === undefined ? [] : ["--build-arg", "MC=mc"];
   await $`${podman} build --format docker --isolation chroot --pull-never --layers=false --build-arg BASE=localhost/base ${more} -t cairn -f ${file} ${context}`.quiet();
 }
