@@ -1,4 +1,5 @@
 /** The rules of `backup restore --log-from` and `--new-log`, and what an auditor sees afterwards. */
+
 import { afterEach, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,11 +27,12 @@ import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import type { S3Services } from "../../src/engine/s3/api/call.ts";
 import { signLeaf } from "../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../src/engine/s3/audit/trail.ts";
+import { changesFrom, subscribersIn } from "../../src/engine/s3/feed/read.ts";
 import { auditRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { prefixEnd, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 import { AUDIT_ID, LOG_KEY, LOG_SEED, Operator } from "../s3/audit/operator.ts";
-import { inBucket } from "../s3/master.ts";
+import { inBucket, Master } from "../s3/master.ts";
 import { backupOf, noteOf, planned, publish, restore, SECRET } from "./log-bench.ts";
 import { faultOf } from "./memory-target.ts";
 
@@ -90,6 +92,20 @@ test.each([
   const { outlook } = await restore(await backupOf(history(saved)), dir, { "log-from": copy });
   await expectLog(history(Math.max(saved, copied)));
   expect(outlook).toContain(copied < saved ? "may fork" : `with ${copied - saved} entries`);
+});
+
+test("a restored subscriber keeps its backlog, which ends in a gap", async () => {
+  const [master, restored] = [new Master(), new Master()];
+  master.upgrade();
+  master.run({ kind: "subscribe", ...inBucket, type: "subscription", name: "copy" });
+  master.put("a");
+  await restore(await backupOf(history(1), master), dir, {});
+  addToOverlay(restored.layer, 0, (await storedOn("b")).rows);
+  const [subscriber] = subscribersIn(restored.rows, null);
+  expect(changesFrom(restored.rows, subscriber!.feed, subscriber!.cursor)).toMatchObject([
+    { key: "a" },
+    { event: "cairn:Gap" },
+  ]);
 });
 
 test("a copy of another history or key is refused, and leaves nothing", async () => {

@@ -379,6 +379,18 @@ test("a subscriber's backlog shows at once, and is a problem after a minute or w
   expect((await behind(0, 1)).problems).toEqual([expect.stringContaining("has missed 1 change,")]);
 });
 
+test("the gists of those problems, which captures keep, name no bucket, subscriber or target", async () => {
+  const lag = { bucket: "marked", type: "webhook", name: "marked", failure: "marked" };
+  const s3 = { subscribers: [{ ...lag, backlog: 1, waitsSinceMs: 0, missed: 0 }] };
+  const publish = [{ target: "s3:marked", size: 0, error: { code: "FAILED", message: "marked" } }];
+  const primary = node("a", { s3, status: { log: { merge: { publish } } } });
+  const { problems } = assessInDetail(await gather([primary, node("b"), node("c")]), new Date());
+  expect(problems.map(({ gist }) => gist).sort()).toEqual([
+    "a subscriber of S3 is behind",
+    "the log is not copied to a target",
+  ]);
+});
+
 test("a target to which the log cannot be published is a problem", async () => {
   const error = { code: "S3_DENIED", message: "refused" };
   const publish = [

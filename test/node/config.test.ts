@@ -514,3 +514,16 @@ test("a config that others can read is exposed if its only secret is an S3 key",
   await writeFile(path(), `${original}\n[publish]\naccessKey = "id"\nsecretKey = "secret"\n`);
   expect(exposedFiles(dir, await loadNode(dir))).toEqual([{ path: path(), mode: "0644" }]);
 });
+
+test("a webhook needs a name of its own and a URL, and its token makes the config a secret", async () => {
+  const dir = join(data, "a");
+  const hook = (endpoint: string) => `\n[[webhook]]\nname = "main"\nendpoint = "${endpoint}"\n`;
+  const loaded = async (more: string) => {
+    await writeFile(path(), original + more);
+    await chmod(path(), 0o644);
+    return loadNode(dir);
+  };
+  await expect(loaded(hook("ftp://app"))).rejects.toThrow('webhook[0].endpoint is "…"');
+  await expect(loaded(hook("http://app").repeat(2))).rejects.toThrow("like that of another");
+  expect(exposedFiles(dir, await loaded(`${hook("http://app")}authToken = "x"`))).toHaveLength(1);
+});

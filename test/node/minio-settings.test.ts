@@ -1,7 +1,9 @@
 /** What `cairn server` makes of MinIO's settings, and the variables for ports, without a process. */
+
 import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { webhooksFromVariables } from "../../src/engine/node/config/webhook-config.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { translateMinio } from "../../src/engine/node/join/minio-settings.ts";
 import { corsHeaders, OPEN_CORS } from "../../src/engine/s3/api/buckets/cors.ts";
@@ -14,6 +16,28 @@ const ABSENT = join(import.meta.dir, "absent");
 
 const translated = (variables: Variables, options = {}, drives = [ABSENT]) =>
   translateMinio(drives, { "certs-dir": ABSENT, ...options } as never, { ...ROOT, ...variables });
+
+test("MinIO's variables name webhooks, and a bad one is refused without its value", async () => {
+  const named = (values: Variables): Variables =>
+    Object.fromEntries(
+      Object.entries(values).map(([name, value]) => [`MINIO_NOTIFY_WEBHOOK_${name}`, value]),
+    );
+  const endpoint = "http://app:80/in?code=1";
+  const variables = named({
+    ENABLE: "on",
+    ENDPOINT: endpoint,
+    AUTH_TOKEN: "Basic eA==",
+    ENABLE_OLD: "off",
+  });
+  expect(webhooksFromVariables(variables)).toEqual([
+    { name: "_", endpoint, authToken: "Basic eA==" },
+  ]);
+  expect((await translated(variables)).warnings).toEqual([]);
+  for (const ENDPOINT_A of [undefined, "file:///secret", "http://me:secret@app/"])
+    await expect(translated(named({ ENABLE_A: "on", ENDPOINT_A }))).rejects.toThrow(
+      /^MINIO_NOTIFY_WEBHOOK_ENDPOINT_A is not valid: expected an http.* without credentials$/,
+    );
+});
 
 test("only S3 and the console listen beyond loopback, and an option wins over its variable", async () => {
   const line = async (variables: Variables, options = {}) =>

@@ -19,6 +19,7 @@ import { PAST_DATE_HEADER, retentionXml } from "../s3/api/lock/operations.ts";
 import { tagXml } from "../s3/api/objects/attributes.ts";
 import { isBucketName, uriDecode, uriEncode } from "../s3/api/request.ts";
 import { readManifestParts } from "../s3/chunks/transfer/reader.ts";
+import { subscribersIn } from "../s3/feed/read.ts";
 import { inlineDataOf } from "../s3/metadata/objects.ts";
 import { nextRowKey } from "../s3/metadata/rows.ts";
 import {
@@ -104,6 +105,8 @@ export async function restoreBucket(
     logLine(
       `${name} was audited, and this copy is not: run \`cairn s3 bucket audit ${into.name}\``,
     );
+  if (saved.read((rows) => subscribersIn(rows, saved.bucket.id, ["webhook"])).length > 0)
+    logLine(`${name} had notification rules, and this copy has none`);
   const { count, leftOut } = writer;
   if (leftOut.count === 0) return count;
   throw new EngineError(

@@ -36,7 +36,7 @@ import { ScratchKeys, ScratchRows } from "./scratch-rows.ts";
 
 /** In the keys of object versions, the bucket's ID follows these prefixes. */
 const VERSIONS = [prefixes.current, prefixes.older];
-const SETTINGS = [prefixes.setting, prefixes.usage, prefixes.audit];
+const SETTINGS = [prefixes.setting, prefixes.usage, prefixes.audit, prefixes.webhook];
 
 export type SavedBucket = {
   readonly bucket: Bucket;

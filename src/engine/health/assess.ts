@@ -303,7 +303,7 @@ function assessLog(
       check: "log",
       node: null,
       text: `the log is not copied to ${target}: ${error?.code}: ${error?.message}`,
-      gist: `the log is not copied to ${target}`,
+      gist: "the log is not copied to a target",
       fix: "repair the target, or remove it from `[merge] publish`; `cairn log status` shows how far it has got",
     });
   if (signing.state !== "ok") {

@@ -23,7 +23,7 @@ export function subscriberProblems(subscribers: readonly SubscriberOverview[]): 
         check: "s3",
         node: null,
         text,
-        gist: `the ${type} ${name} of ${bucket} is behind`,
+        gist: "a subscriber of S3 is behind",
         fix: FIX,
       };
     });
