@@ -26,6 +26,7 @@ import { runInstall } from "../test/node/install/guest-run.ts";
 import { runLanes } from "../test/node/lanes-run.ts";
 import { runLeaderRestarts, runUpgrade } from "../test/node/rolling.ts";
 import { auditSpeed } from "../test/s3/audit/speed-run.ts";
+import { feedSpeed } from "../test/s3/feed/speed-run.ts";
 import { runScale } from "../test/s3/scale-run.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
@@ -178,9 +179,19 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("expiry", seeds ?? "1000"),
   },
   {
+    name: "feed-seeds",
+    description: "1000 seeds of S3's feed of changes (or: feed-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("feed", seeds ?? "1000"),
+  },
+  {
     name: "audit-seeds",
     description: "1000 seeds of an audited bucket (or: audit-seeds N|A..B)",
     run: ([seeds]) => runSeeds("audit", seeds ?? "1000"),
+  },
+  {
+    name: "feed-speed",
+    description: "PUTs with and without a subscriber, and the time from a PUT to its webhook",
+    run: () => outcomeOf(feedSpeed()),
   },
   {
     name: "audit-speed",

@@ -28,6 +28,7 @@ import { relayMutants } from "./table/relay.ts";
 import { s3Mutants } from "./table/s3.ts";
 import { backgroundMutants } from "./table/s3-background.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
+import { feedMutants } from "./table/s3-feed.ts";
 import { lockMutants } from "./table/s3-lock.ts";
 import { minioMutants } from "./table/s3-minio.ts";
 import { scrubMutants } from "./table/scrubs.ts";
@@ -63,6 +64,7 @@ export const mutants: readonly Mutant[] = [
   ...minioMutants,
   ...backgroundMutants,
   ...expiryMutants,
+  ...feedMutants,
   ...volumeMutants,
   ...volumeSyncMutants,
   ...snapshotMutants,

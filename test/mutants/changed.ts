@@ -18,6 +18,7 @@ const SIMULATOR_FOLDERS: Readonly<Record<string, readonly string[]>> = {
   sync: ["sync", "paxos"],
   table: ["s3"],
   expiry: ["s3"],
+  feed: ["s3"],
   volume: ["volume"],
   snapshot: ["volume"],
   attach: ["volume"],

@@ -8,7 +8,7 @@ const Bucket = "docs";
 const KEYS = ["a", "b", "c"];
 const BURST_COUNT = 15;
 
-/** Kills the leader again and again for `awayMs`, and once more while the webhook catches up. Returns the problems seen. */
+/** Kills the leader again and again for `awayMs`, at least once. A long drill also kills it while the webhook catches up. Returns the problems seen. */
 export async function outageDrill(awayMs: number): Promise<string[]> {
   using receiver = new Receiver();
   await using live = await clusterWith(receiver, 3);
@@ -61,7 +61,7 @@ export async function outageDrill(awayMs: number): Promise<string[]> {
     () => receiver.posts.length,
     (count) => count > takenCount,
   );
-  await killLeader();
+  if (awayMs > 0) await killLeader();
   await burst();
   await eventually(leaderStatus, (status) => status?.subscribers?.[0]?.backlog === 0);
 

@@ -101,7 +101,11 @@ export function awaitOutcomes(
 }
 
 /** Reads `via=` and `start`, then sends the request. `via=*` is a node that serves. */
-function request(sim: S3Sim, words: VerbArgs, send: (via: NodeId) => SimS3Request): string[] {
+export function request(
+  sim: S3Sim,
+  words: VerbArgs,
+  send: (via: NodeId) => SimS3Request,
+): string[] {
   const { cluster } = sim;
   const inTurn = [...cluster.ids.slice(1), ...cluster.ids];
   const named = words.key("via");
@@ -526,7 +530,7 @@ const lsVerb: Verb<S3Sim> = {
   },
 };
 
-export const s3Area: Area = defineArea<S3Sim>({
+export const s3AreaSpec: Parameters<typeof defineArea<S3Sim>>[0] = {
   name: "table",
   summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
   example: "world table nodes=4",
@@ -560,7 +564,9 @@ export const s3Area: Area = defineArea<S3Sim>({
   show: "table",
   runSeed: runS3Seed,
   nodeCounts: { min: 3, max: 7 },
-});
+};
+
+export const s3Area: Area = defineArea(s3AreaSpec);
 
 export const expiryArea: Area = {
   ...s3Area,

@@ -85,6 +85,14 @@ export const NO_ATTRIBUTES = {
   isHeld: null,
   agreedMs: null,
 } as const;
+export const EMPTY_OBJECT = {
+  ...NO_ATTRIBUTES,
+  etag: "",
+  conditions: null,
+  chunk: null,
+  ifMatch: null,
+  ifNoneMatch: null,
+} as const;
 const ENCRYPTED = "encrypted, and a world has no key";
 const LISTED_COUNT_MAX = 50;
 

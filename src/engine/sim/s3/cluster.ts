@@ -42,6 +42,7 @@ export class S3Cluster {
   private audit: AuditHooks | null = null;
   /** The delay of a message between a node's main thread and its worker thread. Seed runs randomise it. */
   laneDelayMs = (): number => 0;
+  webhooksOf = (_host: SimS3Host): SimS3Host["webhooks"] => new Map();
 
   constructor({ settings, ...options }: S3ClusterOptions) {
     const paxos =
@@ -61,6 +62,7 @@ export class S3Cluster {
         snapBetweenSteps: () => this.snapOf(host.self),
       });
       node.audit = this.audit;
+      node.webhooks = this.webhooksOf(node);
       this.nodes.set(host.self, node);
       return node;
     });

@@ -24,7 +24,7 @@ import {
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
-import { NO_ATTRIBUTES } from "./clients.ts";
+import { EMPTY_OBJECT } from "./clients.ts";
 import type { SimS3Request } from "./replies.ts";
 import { S3Sim } from "./simulation.ts";
 
@@ -35,15 +35,6 @@ const READY_MS = 60_000;
 const SLACK_MS = 600_000;
 /** The lifetime of each kind of item, in days. */
 const DAYS = { current: 3, noncurrent: 2, retention: 4, upload: 2, idle: 3, answer: 1 } as const;
-
-const EMPTY = {
-  ...NO_ATTRIBUTES,
-  etag: "",
-  conditions: null,
-  chunk: null,
-  ifMatch: null,
-  ifNoneMatch: null,
-} as const;
 
 const NO_RULE: LifecycleRule = {
   id: "rule",
@@ -225,7 +216,7 @@ class ExpiryRun implements SeedPart {
   }
 
   private put(id: NodeId, bucket: BucketName, key: string): void {
-    this.send(id, (rows) => ({ kind: "put", ...inBucket(rows, bucket), key, ...EMPTY }));
+    this.send(id, (rows) => ({ kind: "put", ...inBucket(rows, bucket), key, ...EMPTY_OBJECT }));
   }
 
   private remove(id: NodeId, bucket: BucketName, versionOf: (rows: S3Rows) => string | null): void {
@@ -243,7 +234,7 @@ class ExpiryRun implements SeedPart {
     this.send(id, (rows) => {
       const uploads = uploadsIn(rows);
       const open = step < 2 ? undefined : uploads[pick % uploads.length];
-      const named = { ...inBucket(rows, "plain"), ...EMPTY };
+      const named = { ...inBucket(rows, "plain"), ...EMPTY_OBJECT };
       if (open === undefined) {
         const key = `${pick % 2 === 0 ? "ruled" : "idle"}${number}`;
         return { kind: "begin", ...named, key, algorithm: "", isFullObject: false };

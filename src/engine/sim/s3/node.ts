@@ -76,6 +76,7 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   readonly replica: Replica;
   audit: AuditHooks | null = null;
   hasStarted = false;
+  /** Only a world that has webhooks runs the work of the feed. */
   webhooks: S3Deps["webhooks"] = new Map();
   diskChanges = (): number => 0;
   private readonly tasks = new TaskScope();
@@ -196,6 +197,8 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   protected start(): void {
     this.lane.chunks.removeDrafts();
     for (const work of this.table.start()) work.onDone(() => work.result());
+    if (this.webhooks.size > 0)
+      for (const work of this.table.startFeed()) work.onDone(() => work.result());
     this.hasStarted = true;
     this.audit?.startOn(this.table);
   }

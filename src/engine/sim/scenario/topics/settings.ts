@@ -54,6 +54,7 @@ export const SETTINGS: Readonly<Record<string, string>> = {
     "`gateway=slaves-only` makes the leader close its S3 port, while with `all` every node serves.",
   "gone-after":
     "`gone-after` is how long a node may be down before its chunks are copied elsewhere.",
+  kept: "`kept` is the most changes that the feed keeps for a subscriber that is behind.",
   inline:
     "`inline` is the size up to which an object is stored with its metadata, and not in a chunk.",
 };

@@ -1,0 +1,51 @@
+/** Deliberate bugs in S3's feed of changes. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const seeded = (name: string, edit: Edit): Mutant => ({
+  name: `feed.${name}`,
+  area: "feed",
+  edits: [edit],
+});
+
+const tested = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `feed.${name}`,
+  test: ["s3/feed/feed", title],
+  edits: [edit],
+});
+
+export const feedMutants: readonly Mutant[] = [
+  seeded("deletion-not-recorded", [
+    'recordChange(change, bucket, "s3:ObjectRemoved:Delete", key, found.version);',
+    "",
+  ]),
+  seeded("failure-counts-as-taken", [
+    "return «void failures.push(failure)»;",
+    "void taken.add(change.seq)",
+  ]),
+  seeded("cursor-passes-untaken", ["if («!taken.has(seq)») break;", "false"]),
+  seeded("one-key-side-by-side", [
+    "Map.groupBy(page, «({ key }) => key»)",
+    "({ seq }) => String(seq)",
+  ]),
+  seeded("trimmed-for-the-fastest", [
+    "«Math.min(head.count, ...subscribers.map(({ cursor }) => cursor))»;",
+    "Math.max(0, ...subscribers.map(({ cursor }) => cursor))",
+  ]),
+  seeded("gap-not-told", ["if («cursor >= head.first») return changes;", "true"]),
+  tested("gap-counts-as-taken", "the last dropped change", [
+    "if («page[0]?.event === GAP_EVENT»)",
+    "false",
+  ]),
+  tested("successor-acknowledged", "an earlier subscriber", [
+    "«found?.id === ref.id» ? found",
+    "true",
+  ]),
+  tested("cursor-reset", "keeps its cursor", ["s3/feed/write", "...«found», ...wanted", "null"]),
+  tested("restore-without-gap", "a restore", [
+    "append(rows, feed, head, gapIn(head.bucket, feed, stamp, timeMs));",
+    "",
+  ]),
+  tested("unlisted-key-shown", "may list", ['«!may("ListBucket")»)', "false"]),
+  tested("unreadable-metadata-shown", "may list", ['may("GetObject")', "true"]),
+  tested("old-rights-kept", "as they are now", ["call.caller = { ...call.caller, key };", ""]),
+];
