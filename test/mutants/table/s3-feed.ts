@@ -47,5 +47,8 @@ export const feedMutants: readonly Mutant[] = [
   ]),
   tested("unlisted-key-shown", "may list", ['«!may("ListBucket")»)', "false"]),
   tested("unreadable-metadata-shown", "may list", ['may("GetObject")', "true"]),
-  tested("old-rights-kept", "as they are now", ["call.caller = { ...call.caller, key };", ""]),
+  tested("old-rights-kept", "as they are now", [
+    "call.caller = { ...call.caller, key: call.currentKey() };",
+    "",
+  ]),
 ];

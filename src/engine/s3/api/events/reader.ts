@@ -13,10 +13,11 @@ import { S3Error } from "../errors.ts";
 
 /** Looks up the caller's key and bucket again, and throws if the client, the key or the bucket is gone. */
 export async function refreshCall(call: S3Call): Promise<void> {
-  call.caller = { ...call.caller, key: call.currentKey() };
   await refuseExpiredKey(call);
   if (call.bucketName === "" || policyNeedsTime(call, call.bucketName)) await fetchAgreedTime(call);
   call.checkMayCommit();
+  // Nothing is awaited from here to the next page, so that is no newer than these rights.
+  call.caller = { ...call.caller, key: call.currentKey() };
   call.read((rows) => {
     const bucket = findBucket(rows, call.bucketName);
     if (bucket?.id !== call.found?.id) throw new S3Error("NoSuchBucket");
