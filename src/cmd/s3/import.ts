@@ -4,7 +4,6 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized, sizeText } from "../../engine/base/text.ts";
-import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { OtherStore, unlessRefused } from "../../engine/client/other-store.ts";
 import { withRetries } from "../../engine/client/retry.ts";
@@ -12,7 +11,7 @@ import { attempt, type ImportJob } from "../../engine/client/s3-import/job.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { retryPolicyOf, slowWorkReporter } from "../cli/long-work.ts";
-import { type Context, command } from "../cli/spec.ts";
+import { command } from "../cli/spec.ts";
 import {
   escapeLine,
   nodeOption,
@@ -62,8 +61,17 @@ export const s3Import = command({
     const isDryRun = options["dry-run"];
     const job: ImportJob = {
       ...{ source, target: await openS3Client(ctx), isMinio, isDryRun, retry },
-      ...quotaCalls(ctx),
-      tally: { found: 0, foundBytes: 0, copied: 0, doneBytes: 0, removed: 0, updated: 0, equal: 0 },
+      ...{ cluster: await resolveCluster(ctx.cluster), timeoutMs },
+      tally: {
+        keys: 0,
+        found: 0,
+        foundBytes: 0,
+        copied: 0,
+        doneBytes: 0,
+        removed: 0,
+        updated: 0,
+        equal: 0,
+      },
       report(kind, subject, text) {
         counts[kind]++;
         bar.clear();
@@ -85,6 +93,11 @@ export const s3Import = command({
         const importer = new BucketImporter(ofBucket, bucket, origin);
         await attempt(job, bucket, "the bucket was not imported", () => importer.run());
       }
+      const { importIdentities } = await import("../../engine/client/s3-import/identities.ts");
+      if (isMinio && named.length === 0)
+        await attempt(job, store, "the users were not imported", () =>
+          importIdentities(job, source.accessKey),
+        );
     } catch (error) {
       logLine("the import is unfinished: run the same command again to go on");
       if (!(error instanceof S3Error)) throw error;
@@ -113,7 +126,7 @@ export const s3Import = command({
 });
 
 const progressText = ({ tally }: ImportJob): string =>
-  `${tally.copied} of ${tally.found} versions copied, ${sizeText(tally.doneBytes)} of ${sizeText(tally.foundBytes)}, ${tally.equal} compared`;
+  `${tally.copied} of ${tally.found} versions copied, ${sizeText(tally.doneBytes)} of ${sizeText(tally.foundBytes)}, ${tally.keys} keys checked`;
 
 /** The buckets to import, each with a text that identifies it: its creation time, or else its address. */
 async function bucketsOf(source: OtherStore, named: readonly string[]) {
@@ -136,21 +149,4 @@ async function bucketsOf(source: OtherStore, named: readonly string[]) {
   // A proxy may replace the Server header, but MinIO also names itself as the owner.
   const isMinio = server === "MinIO" || list?.child("Owner")?.text("DisplayName") === "minio";
   return { isMinio, origins: named.length === 0 ? all : origins };
-}
-
-function quotaCalls(
-  ctx: Pick<Context, "cluster" | "timeoutMs">,
-): Pick<ImportJob, "quotaOf" | "setQuota"> {
-  return {
-    async quotaOf(bucket) {
-      const query = { bucket, prefix: "", from: "" };
-      const cluster = await resolveCluster(ctx.cluster);
-      return (await requestCluster(cluster, "GET /s3/usage", ctx.timeoutMs, { query })).quotaBytes;
-    },
-    async setQuota(bucket, quotaBytes) {
-      const [cluster, body] = [await resolveCluster(ctx.cluster), { bucket, quotaBytes }];
-      for (let isSet = false; !isSet; )
-        ({ isSet } = await requestCluster(cluster, "POST /s3/quota", ctx.timeoutMs, { body }));
-    },
-  };
 }

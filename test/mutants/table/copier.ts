@@ -7,6 +7,12 @@ const bug = (name: string, title: string, edit: Edit): Mutant => ({
   edits: [edit],
 });
 
+const importBug = (name: string, edit: Edit): Mutant => ({
+  name: `copier.import-${name}`,
+  test: ["s3/import/cairn", "an import loses, locks and exposes nothing"],
+  edits: [edit],
+});
+
 export const copierMutants: readonly Mutant[] = [
   bug("size-decides", "a change of equal size", ['if («keeps === "same-size"»)', "true"]),
   bug("deletes-after-failure", "after a failed copy", ["this.tally.failed > 0", "false"]),
@@ -29,6 +35,21 @@ export const copierMutants: readonly Mutant[] = [
     test: ["s3/import/history", "what no import wrote is never removed"],
     edits: [["return «plan.foreign.length > 0» ?", "false"]],
   },
+  {
+    name: "copier.import-drops-denial",
+    test: ["s3/import/identities", "no step makes a key stronger"],
+    edits: [['"enabled" || «lacksDenial»', "false"]],
+  },
+  {
+    name: "copier.import-keeps-lost-key",
+    test: ["s3/import/identities", "no step makes a key stronger"],
+    edits: [["!this.unchanged.has(subject)", "false"]],
+  },
+  importBug("stores-in-clear", ["...(«head[ENCRYPTION] !== undefined» && {", "false"]),
+  importBug("locks-by-default", ["if («!isRetained» && this.present", "false"]),
+  importBug("exposes-old-version", ['name === "policy" && obstacle !== null', "false"]),
+  importBug("exposes-foreign", ['found.foreignKey !== "" && changed.length > 0', "false"]),
+  importBug("follows-empty-source", ["found.keys === 0 && found.removals > 0", "false"]),
   {
     name: "copier.import-grants-named-key",
     test: ["s3/import/history", "grants a named key nothing"],

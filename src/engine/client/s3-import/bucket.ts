@@ -8,6 +8,7 @@ import { pluralized, sizeText } from "../../base/text.ts";
 import { UNKNOWN_KEYS_HEADER } from "../../s3/api/access/policy-operations.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { configurationXml } from "../../s3/api/lock/operations.ts";
+import { requestCluster } from "../ask-in-turn.ts";
 import { isSameBucket } from "../other-store.ts";
 import { withRetries } from "../retry.ts";
 import { attempt, type ImportJob } from "./job.ts";
@@ -158,9 +159,15 @@ export class BucketImporter {
     const request = { path: "minio/admin/v3/get-bucket-quota", query: { bucket } };
     const { size, quota } = JSON.parse((await readIfAny(job, job.source, request)) ?? "{}");
     const quotaBytes: number = size || quota;
-    if (!quotaBytes || (this.present !== null && quotaBytes === (await job.quotaOf(bucket))))
-      return;
-    if (!job.isDryRun) await job.setQuota(bucket, quotaBytes);
+    if (!quotaBytes) return;
+    const { cluster, timeoutMs } = job;
+    const query = { bucket, prefix: "", from: "" };
+    const usage =
+      this.present && (await requestCluster(cluster, "GET /s3/usage", timeoutMs, { query }));
+    if (usage?.quotaBytes === quotaBytes) return;
+    const body = { bucket, quotaBytes };
+    for (let isSet = job.isDryRun; !isSet; )
+      ({ isSet } = await requestCluster(cluster, "POST /s3/quota", timeoutMs, { body }));
     await job.report("change", bucket, `set a quota of ${sizeText(quotaBytes)}`);
   }
 

@@ -2,6 +2,7 @@
  * What the parts of `s3 import` share: both stores, the counts, and how they report.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { ClientCluster } from "../cluster.ts";
 import type { RetryPolicy } from "../retry.ts";
 import type { S3Client } from "../s3.ts";
 
@@ -19,18 +20,18 @@ export type ImportFinding = {
 export type ImportJob = {
   readonly source: S3Client;
   readonly target: S3Client;
+  /** The target's nodes, whose admin ports take quotas and identities. */
+  readonly cluster: ClientCluster;
+  readonly timeoutMs: number;
   readonly isMinio: boolean;
   readonly isDryRun: boolean;
   readonly retry: RetryPolicy;
-  /** The work of all buckets so far. `found` counts the versions to copy, and `equal` those that matched in the end. */
+  /** The work of all buckets so far. `keys` counts those checked, `found` the versions to copy, and `equal` those that matched in the end. */
   readonly tally: Record<
-    "found" | "foundBytes" | "copied" | "doneBytes" | "removed" | "updated" | "equal",
+    "keys" | "found" | "foundBytes" | "copied" | "doneBytes" | "removed" | "updated" | "equal",
     number
   >;
   report(kind: ImportFinding["kind"], subject: string, text: string): Promise<void>;
-  /** Returns a bucket's quota in Cairn, or null if it has none. */
-  quotaOf(bucket: string): Promise<number | null>;
-  setQuota(bucket: string, quotaBytes: number): Promise<void>;
 };
 
 /** Runs `work`, and reports its failure as a difference. Returns whether it succeeded. */

@@ -29,6 +29,7 @@ const VERSION_COUNT_MAX = 100_000;
 const PARALLEL_HEAD_COUNT = 4;
 /** How often a key that changes during its copy is read again, before the next run has to take it. */
 const ROUND_COUNT_MAX = 3;
+const UNAVAILABLE_COUNT_MAX = 100;
 const STORAGE_CLASS = "x-amz-storage-class";
 const NEVER = new AbortController().signal;
 
@@ -66,6 +67,7 @@ export class ObjectImporter {
   readonly losses = new Map<string, number>();
   /** The keys whose differences are already reported. */
   private readonly reported = new Set<string>();
+  private unavailableCount = 0;
   private readonly job: ImportJob;
   private readonly sides: Sides;
 
@@ -101,6 +103,7 @@ export class ObjectImporter {
   /** Brings one key up to date. A failed write may have taken effect, so each further try lists it again. */
   async update(listed: KeyHistories): Promise<void> {
     const { key } = listed;
+    this.job.tally.keys++;
     let unused: KeyHistories | null = listed;
     const once = async (): Promise<void> => {
       const [given, isFresh] = [unused, unused === null];
@@ -116,9 +119,20 @@ export class ObjectImporter {
       try {
         return await withRetries(this.job.retry, once);
       } catch (error) {
-        if (!isOutdated(error)) throw error;
+        if (isOutdated(error)) continue;
+        await this.giveUp(key, error);
+        break;
       }
     this.showsOldVersion ||= listed.source.length > 1;
+  }
+
+  /** Reports a key whose requests keep failing, as with a damaged object. Throws if a whole store may be down. */
+  private async giveUp(key: string, error: unknown): Promise<void> {
+    if (!(error instanceof EngineError) || error.code !== "UNAVAILABLE") throw error;
+    if (++this.unavailableCount > UNAVAILABLE_COUNT_MAX) throw error;
+    await this.listAgain(key);
+    this.reported.add(key);
+    await this.job.report("difference", this.pathOf(key), `it was not copied: ${error.message}`);
   }
 
   /** Reports how a key differs. In a dry run, what an import would mend is no difference. */

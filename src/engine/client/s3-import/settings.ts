@@ -23,7 +23,7 @@ export type BucketSettings = Partial<Record<SettingName, string>>;
 /** The settings that follow the source when it drops them. The others may be the operator's own additions. */
 const DROPPED: readonly SettingName[] = ["tagging", "lifecycle", "policy"];
 /** The elements that say nothing about a setting's effect. */
-const IDLE_ELEMENT = /^(@.*|ID|ExpiryUpdatedAt|BucketKeyEnabled)$/;
+const IDLE_ELEMENT = /^(@.*|ID|Id|ExpiryUpdatedAt|BucketKeyEnabled)$/;
 const OWN_ENCRYPTION = element(
   "ServerSideEncryptionConfiguration",
   element("Rule", element("ApplyServerSideEncryptionByDefault", leaf("SSEAlgorithm", "AES256"))),

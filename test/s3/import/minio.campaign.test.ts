@@ -10,6 +10,7 @@ setDefaultTimeout(120_000);
 const lacksTools = ["minio", "mc"].some((tool) => !Bun.which(tool));
 const closers = new AsyncDisposableStack();
 const FAR = new Date("2099-01-01");
+const EXPIRY = new Date(Math.ceil(Date.now() / 1_000) * 1_000 + 86_400_000);
 const REPORT = { Bucket: "docs", Key: "report", ContentType: "text/plain" };
 let bench: UpBench;
 let ready: Ready;
@@ -52,6 +53,33 @@ async function expectEqualBuckets(): Promise<void> {
 const anonymousStatus = async (path: string): Promise<number> =>
   (await fetch(`${ready.nodes[0]!.s3}/${path}`, { method: "HEAD" })).status;
 
+/** Whether each key may read in `docs`, and may list `vault`. */
+async function accessAt(endpoint: string): Promise<Record<string, string>> {
+  const access: Record<string, string> = {};
+  for (const name of ["writer", "reader", "former", "narrow", "laptop", "of-root"]) {
+    const client = clientOf(endpoint, name, `${name}-secret`);
+    const tries = [
+      client.headObject({ ...REPORT, Key: "large" }),
+      client.listObjectsV2({ Bucket: "vault" }),
+    ];
+    const results = await Promise.allSettled(tries);
+    access[name] = results
+      .map(({ status }, at) => (status === "fulfilled" ? "rl"[at] : ""))
+      .join("");
+  }
+  return access;
+}
+
+async function expectAccess(expected: Record<string, string>): Promise<void> {
+  for (const endpoint of [minio.endpoint, ready.nodes[0]!.s3])
+    expect(await accessAt(endpoint)).toEqual({
+      former: "",
+      laptop: "",
+      "of-root": "rl",
+      ...expected,
+    });
+}
+
 beforeAll(async () => {
   if (lacksTools) return;
   bench = closers.use(await UpBench.open());
@@ -65,6 +93,7 @@ beforeAll(async () => {
       const [line, method] = /^([A-Z]+) \S+/.exec(bytes.toString("latin1")) ?? [];
       if (line === undefined) return;
       methods.add(method!);
+      if (line === "GET /damaged/bad") near.destroy();
       onRequest(line);
     });
     near.on("error", () => far.destroy()).pipe(far);
@@ -82,11 +111,21 @@ beforeAll(async () => {
     echo text > small; mc cp --attr 'by=Müller €' small old/docs/wide
     mc anonymous set download old/site; mc tag set old/site 'team=web'; mc quota set old/site --size 1GiB
     mc retention set --default compliance 30d old/vault; mc encrypt set sse-s3 old/vault
-    mc ilm rule add old/docs --expire-days 30 --tags 'a=b&c=d' --size-gt 1KiB`);
+    mc ilm rule add old/docs --expire-days 30 --tags 'a=b&c=d' --size-gt 1KiB
+    echo '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": ["s3:GetObject"],
+      "Resource": ["arn:aws:s3:::docs/*"]}]}' > read-docs.json
+    mc admin policy create old read-docs read-docs.json
+    for user in writer reader former; do mc admin user add old $user $user-secret; done
+    for user in writer former; do mc admin policy attach old readwrite --user $user; done
+    mc admin group add old staff reader; mc admin policy attach old read-docs --group staff
+    account() { mc admin user svcacct add old $1 --access-key $2 --secret-key $2-secret "\${@:3}"; }
+    account writer narrow --policy read-docs.json --expiry ${EXPIRY.toISOString()}
+    account former laptop; account ${USER} of-root; mc admin user disable old former`);
   await old.putObject({ ...REPORT, Body: "two", Tagging: "a=b c&d=", Metadata: { by: "me" } });
   await old.deleteObject(REPORT);
   await old.putObject({ ...REPORT, Body: "two", ServerSideEncryption: "AES256" });
   await putInParts(old, { ...REPORT, CacheControl: "no-cache" }, [6 * MIB, 5 * MIB, 7]);
+  await putInParts(old, { ...REPORT, Key: "sealed", ServerSideEncryption: "AES256" }, [5 * MIB, 1]);
   await old.putObject({ ...REPORT, Key: "large", Body: new Uint8Array(3 * MIB).fill(3) });
   await old.putObject({ ...REPORT, Key: "kms", Body: "kms", ServerSideEncryption: "aws:kms" });
   await old.putObject({ ...REPORT, Key: "zip", Body: Bun.gzipSync("z"), ContentEncoding: "gzip" });
@@ -110,8 +149,9 @@ afterAll(() => closers.disposeAsync());
 
 test.skipIf(lacksTools)("a dry run changes nothing (needs minio and mc)", async () => {
   const { status, summary, changes } = await runImport("--dry-run");
-  expect([status, summary.copied]).toEqual([0, 68]);
-  expect(changes).toContain("site: set policy");
+  expect([status, summary.copied]).toEqual([0, 69]);
+  expect(changes).toContainValues(["site: set policy", "user former: create it, disabled"]);
+  expect((await s3("user", "list", "--json")).stdout).toBe("");
   expect((await own.listBuckets()).Buckets).toEqual([]);
 });
 
@@ -136,7 +176,11 @@ test.skipIf(lacksTools)(
 
     const { status, differences, notes } = await runImport();
     expect([status, differences]).toEqual([0, []]);
-    expect(notes!.filter((note) => !note.startsWith("docs: "))).toEqual([]);
+    expect(notes!.filter((note) => !note.startsWith("docs: "))).toEqual([
+      `user ${USER}: MinIO's root user is not imported`,
+    ]);
+    await expectAccess({ writer: "rl", reader: "r", narrow: "r" });
+    expect((await s3("key", "list", "--json")).stdout).toContain(`"expiresMs":${EXPIRY.getTime()}`);
     await expectEqualBuckets();
     for (const [read, Bucket] of [
       ["getBucketVersioning", "paused"],
@@ -180,10 +224,12 @@ test.skipIf(lacksTools)("another run catches up (needs minio and mc)", async () 
   // This version has no retention, though Cairn's bucket has a default by now.
   await mc(`mc retention clear --default old/vault; mc cp small old/vault/late
     mc retention set --default compliance 30d old/vault
-    mc legalhold set old/vault/free; mc retention set governance 2d old/vault/free`);
+    mc legalhold set old/vault/free; mc retention set governance 2d old/vault/free
+    mc admin user remove old writer; mc admin policy attach old readwrite --group staff`);
   const { status, differences, summary } = await runImport();
   expect([status, differences]).toEqual([0, []]);
   expect(summary).toMatchObject({ copied: 3, removed: 4, updated: 4 });
+  await expectAccess({ writer: "", reader: "rl", narrow: "" });
   await expectEqualBuckets();
   expect(await anonymousStatus("site/index.html")).toBe(403);
   const { ObjectLockConfiguration } = await own.getObjectLockConfiguration({ Bucket: "vault" });
@@ -237,6 +283,16 @@ test.skipIf(lacksTools)(
       [expect.stringContaining("QuotaExceeded"), expect.stringContaining("policy was not copied")],
     ]);
     expect(await anonymousStatus("refused/k")).toBe(403);
+  },
+);
+
+test.skipIf(lacksTools)(
+  "an object that cannot be read stops no other (needs minio and mc)",
+  async () => {
+    await old.createBucket({ Bucket: "damaged" });
+    for (const Key of ["bad", "good"]) await old.putObject({ Bucket: "damaged", Key, Body: Key });
+    const { summary, differences } = await runImport("damaged");
+    expect([summary.copied, differences]).toEqual([1, [expect.stringMatching(/^damaged.bad: /)]]);
   },
 );
 

@@ -1,0 +1,75 @@
+/**
+ * Reads MinIO's identities from its admin API, and carries out the `IdentityPlan` for them.
+ */
+import { inflateRawSync } from "node:zlib";
+import { fromUtf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { requestCluster } from "../ask-in-turn.ts";
+import { withRetries } from "../retry.ts";
+import { IdentityPlan, type MinioExport } from "./identity-plan.ts";
+import { attempt, type ImportJob } from "./job.ts";
+
+const FILE_BYTES_MAX = 64 * 1_024 * 1_024;
+const FILES = ["policies", "users", "groups", "svcaccts", "user_mappings", "group_mappings"];
+
+/** `accessKey` is the one that reads the source. */
+export async function importIdentities(job: ImportJob, accessKey: string): Promise<void> {
+  const { cluster, timeoutMs } = job;
+  const read = (name: string): Promise<Uint8Array> =>
+    withRetries(job.retry, () =>
+      job.source.bytes({ method: "GET", path: `minio/admin/v3/${name}` }),
+    );
+  const { from, mark } = parseExport(await read("export-iam"), await read("info"));
+  const { keys } = await requestCluster(cluster, "GET /s3/keys", timeoutMs);
+  const { accessKey: rootKey } = await requestCluster(cluster, "GET /s3/access", timeoutMs);
+  const named = await requestCluster(cluster, "GET /s3/identities", timeoutMs);
+  const plan = new IdentityPlan(from, { ...named, keys, rootKey }, { mark, accessKey });
+  const failed = new Set<string>();
+  for (const { subject, text, changes, needs } of plan.steps) {
+    const isDone = await attempt(job, subject, "it was not imported", async () => {
+      const lacked = needs.find((each) => failed.has(each));
+      if (lacked !== undefined) throw new EngineError("FAILED", `it needs the ${lacked}`);
+      if (!job.isDryRun)
+        await requestCluster(cluster, "POST /s3/identities", timeoutMs, { body: { changes } });
+      if (text !== null) await job.report("change", subject, text);
+    });
+    if (!isDone) failed.add(subject);
+  }
+  for (const { subject, text } of plan.differences) await job.report("difference", subject, text);
+  if (!Object.hasOwn(from.users, accessKey) && !keys.some((key) => key.accessKey === accessKey))
+    await job.report("note", `user ${accessKey}`, "MinIO's root user is not imported");
+}
+
+function parseExport(zip: Uint8Array, info: Uint8Array): { from: MinioExport; mark: string } {
+  try {
+    const files = unzip(Buffer.from(zip));
+    // A missing file must not pass for an empty one, which would disable every user.
+    const parsed = FILES.map((name) => [
+      name,
+      JSON.parse(files.get(`iam-assets/${name}.json`) ?? "") ?? {},
+    ]);
+    const { deploymentID } = JSON.parse(fromUtf8(info));
+    return { from: Object.fromEntries(parsed), mark: `(from MinIO ${deploymentID.slice(0, 8)})` };
+  } catch (cause) {
+    throw new EngineError("FAILED", "MinIO's export is incomplete or has an unknown form", {
+      cause,
+    });
+  }
+}
+
+/** Reads the deflated text files of a ZIP archive, by its central directory. */
+function unzip(zip: Buffer): Map<string, string> {
+  const end = zip.lastIndexOf("PK\x05\x06");
+  const files = new Map<string, string>();
+  let at = zip.readUInt32LE(end + 16);
+  for (let leftCount = zip.readUInt16LE(end + 10); leftCount > 0; leftCount--) {
+    const nameEnd = at + 46 + zip.readUInt16LE(at + 28);
+    const header = zip.readUInt32LE(at + 42);
+    const start = header + 30 + zip.readUInt16LE(header + 26) + zip.readUInt16LE(header + 28);
+    const packed = zip.subarray(start, start + zip.readUInt32LE(at + 20));
+    const text = fromUtf8(inflateRawSync(packed, { maxOutputLength: FILE_BYTES_MAX }));
+    files.set(zip.toString("utf8", at + 46, nameEnd), text);
+    at = nameEnd + zip.readUInt16LE(at + 30) + zip.readUInt16LE(at + 32);
+  }
+  return files;
+}

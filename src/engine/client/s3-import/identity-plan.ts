@@ -1,0 +1,293 @@
+/**
+ * Decides how MinIO's policies, groups, users and service accounts become Cairn's
+ * (docs/design/import.md). At no step has a key more rights than it had before, or has in MinIO. Pure.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Declaration } from "../../s3/identity/declaration.ts";
+import { checkedPolicy } from "../../s3/identity/directory.ts";
+import { canonical } from "./job.ts";
+
+type ByName<T> = Readonly<Record<string, T>>;
+type PolicyDocument = { readonly Version?: string; readonly Statement?: unknown };
+
+/** The files of MinIO's export, by their names without `.json`. */
+export type MinioExport = {
+  readonly policies: ByName<PolicyDocument>;
+  readonly users: ByName<{ readonly secretKey: string; readonly status: string }>;
+  readonly groups: ByName<{ readonly status: string; readonly members?: string[] | null }>;
+  readonly svcaccts: ByName<{
+    readonly parent: string;
+    readonly secretKey: string;
+    readonly status: string;
+    readonly sessionPolicy?: PolicyDocument | null;
+    readonly expiration?: string | null;
+    readonly name?: string;
+    readonly description?: string;
+  }>;
+  readonly user_mappings: ByName<{ readonly policy: string }>;
+  readonly group_mappings: ByName<{ readonly policy: string }>;
+};
+
+type Rights = { readonly isDisabled: boolean; readonly policies: readonly string[] };
+type KeyRights = Rights & {
+  readonly groups: readonly string[];
+  readonly parent: string | null;
+  readonly inlinePolicy: string | null;
+  readonly expiresMs: number | null;
+};
+
+/** What Cairn has, as its admin port lists it. */
+export type PresentIdentities = {
+  readonly rootKey: string;
+  readonly keys: readonly {
+    readonly accessKey: string;
+    readonly name?: string | null | undefined;
+    readonly identity?: KeyRights | undefined;
+  }[];
+  readonly groups: readonly (Rights & {
+    readonly name: string;
+    readonly members: readonly string[];
+  })[];
+  readonly policies: readonly {
+    readonly name: string;
+    readonly text: string;
+    readonly users: readonly string[];
+    readonly groups: readonly string[];
+  }[];
+};
+
+export type IdentityStep = {
+  readonly subject: string;
+  /** What the step does, or null if there is nothing to say, as when it only sets the secret again. */
+  readonly text: string | null;
+  readonly changes: Declaration;
+  /** The subjects whose steps must not have failed. */
+  readonly needs: readonly string[];
+};
+
+export type IdentitySource = {
+  /** The end of the name of each key that an import from this MinIO made. */
+  readonly mark: string;
+  /** The access key that read the export. */
+  readonly accessKey: string;
+};
+
+export class IdentityPlan {
+  readonly differences: { readonly subject: string; readonly text: string }[] = [];
+  private readonly changes: IdentityStep[] = [];
+  private readonly from: MinioExport;
+  private readonly present: PresentIdentities;
+  private readonly source: IdentitySource;
+  /** The keys in Cairn that an earlier run made. */
+  private readonly imported: Map<string, KeyRights>;
+  /** The subjects whose rights the steps leave as they are. */
+  private readonly unchanged = new Set<string>();
+  /** The policies, groups and users that Cairn has as MinIO does, once the steps are done. */
+  private readonly carried = new Set<string>();
+
+  constructor(from: MinioExport, present: PresentIdentities, source: IdentitySource) {
+    this.from = from;
+    this.present = present;
+    this.source = source;
+    this.imported = new Map(
+      present.keys.flatMap(({ accessKey, name, identity }) =>
+        identity && name?.endsWith(source.mark) ? [[accessKey, identity]] : [],
+      ),
+    );
+    for (const [name, document] of Object.entries(from.policies)) this.planPolicy(name, document);
+    for (const [name, group] of Object.entries(from.groups)) this.planGroup(name, group);
+    for (const [name, user] of Object.entries(from.users)) this.planUser(name, user);
+    for (const [name, account] of Object.entries(from.svcaccts)) this.planAccount(name, account);
+  }
+
+  /** The steps in their order. They begin by disabling each key that will change, or that MinIO has lost. */
+  get steps(): IdentityStep[] {
+    const { users, svcaccts } = this.from;
+    const stops = [...this.imported]
+      .filter(([, { isDisabled }]) => !isDisabled)
+      .map(([name, { parent }]) => ({
+        subject: `${parent === null ? "user" : "service account"} ${name}`,
+        text: Object.hasOwn(parent === null ? users : svcaccts, name)
+          ? null
+          : "disable it, as the source has lost it",
+        changes: {
+          [parent === null ? "users" : "serviceAccounts"]: { [name]: { isDisabled: true } },
+        },
+        needs: [],
+      }));
+    return [...stops.filter(({ subject }) => !this.unchanged.has(subject)), ...this.changes];
+  }
+
+  private refuse(subject: string, text: string): void {
+    this.differences.push({ subject, text });
+  }
+
+  private hasOthers(users: readonly string[]): boolean {
+    return users.some((name) => !this.imported.has(name));
+  }
+
+  /** The policies of a user or a group. MinIO ignores a name that has no policy. */
+  private policiesOf(mappings: MinioExport["user_mappings"], name: string): string[] {
+    const names = (mappings[name]?.policy ?? "").split(",").map((each) => each.trim());
+    return [...new Set(names)].filter((each) => Object.hasOwn(this.from.policies, each));
+  }
+
+  private planPolicy(name: string, document: PolicyDocument): void {
+    const subject = `policy ${name}`;
+    const old = this.present.policies.find((each) => each.name === name);
+    if (old === undefined || canonical(JSON.parse(old.text)) !== canonical(document)) {
+      const groups = this.present.groups.filter((each) => old?.groups.includes(each.name));
+      if (this.hasOthers([...(old?.users ?? []), ...groups.flatMap(({ members }) => members)])) {
+        this.refuse(subject, "other users in Cairn have another policy of this name");
+        return;
+      }
+      const fault = faultOf(document);
+      if (fault !== null) {
+        this.refuse(subject, fault);
+        return;
+      }
+      const changes = { policies: { [name]: document } };
+      this.changes.push({ subject, text: old ? "update it" : "create it", changes, needs: [] });
+    } else this.unchanged.add(subject);
+    this.carried.add(subject);
+  }
+
+  private planGroup(name: string, { status }: MinioExport["groups"][string]): void {
+    const subject = `group ${name}`;
+    const policies = this.policiesOf(this.from.group_mappings, name).filter((each) =>
+      this.carried.has(`policy ${each}`),
+    );
+    const wanted = { isDisabled: status !== "enabled", policies };
+    const old = this.present.groups.find((each) => each.name === name);
+    const isSame =
+      old &&
+      canonical(wanted) === canonical({ isDisabled: old.isDisabled, policies: old.policies });
+    if (!isSame && this.hasOthers(old?.members ?? [])) {
+      this.refuse(subject, "other users in Cairn are in another group of this name");
+      return;
+    }
+    const needs = policies.map((each) => `policy ${each}`);
+    if (isSame && needs.every((each) => this.unchanged.has(each))) this.unchanged.add(subject);
+    const text = isSame ? null : old ? "update it" : "create it";
+    this.changes.push({ subject, text, changes: { groups: { [name]: wanted } }, needs });
+    this.carried.add(subject);
+  }
+
+  private planUser(
+    name: string,
+    { secretKey: secret, status }: MinioExport["users"][string],
+  ): void {
+    const { from, carried } = this;
+    const subject = `user ${name}`;
+    const own = this.policiesOf(from.user_mappings, name);
+    const allGroups = Object.keys(from.groups).filter((each) =>
+      from.groups[each]?.members?.includes(name),
+    );
+    const lacked = [
+      ...own.filter((policy) => !carried.has(`policy ${policy}`)),
+      ...allGroups.flatMap((group) =>
+        this.policiesOf(from.group_mappings, group).filter(
+          (policy) => !carried.has(`policy ${policy}`) || !carried.has(`group ${group}`),
+        ),
+      ),
+    ];
+    const lacksDenial = lacked.some((policy) =>
+      /"Deny"/.test(JSON.stringify(from.policies[policy])),
+    );
+    const policies = own.filter((each) => carried.has(`policy ${each}`));
+    const groups = allGroups.filter((each) => carried.has(`group ${each}`));
+    const rights = { isDisabled: status !== "enabled" || lacksDenial, policies, groups };
+    const needs = [
+      ...policies.map((each) => `policy ${each}`),
+      ...groups.map((each) => `group ${each}`),
+    ];
+    const changes = { users: { [name]: { ...rights, secret, name: this.source.mark } } };
+    const wanted = { ...rights, parent: null, inlinePolicy: null, expiresMs: null };
+    if (!this.planKey(name, wanted, { subject, changes, needs })) return;
+    carried.add(subject);
+    if (lacked.length > 0)
+      this.refuse(
+        subject,
+        `it lacks the policy ${lacked.join(", ")}${lacksDenial ? ", which has a Deny, so it is disabled" : ""}`,
+      );
+  }
+
+  private planAccount(name: string, account: MinioExport["svcaccts"][string]): void {
+    const { from, source } = this;
+    const subject = `service account ${name}`;
+    // The export lacks only the root user, so a key that may read it and is not in it is that user.
+    const isOfRoot =
+      account.parent === source.accessKey && !Object.hasOwn(from.users, account.parent);
+    if (!isOfRoot && !this.carried.has(`user ${account.parent}`)) {
+      this.refuse(subject, `its parent ${account.parent} is no user that was imported`);
+      return;
+    }
+    const parent = isOfRoot ? this.present.rootKey : account.parent;
+    const { sessionPolicy: given, secretKey: secret, description = "" } = account;
+    const policy = given?.Version || given?.Statement ? given : null;
+    const fault = policy && faultOf(policy);
+    if (fault) {
+      this.refuse(subject, fault);
+      return;
+    }
+    // MinIO writes "never" as the year 1 or 1970.
+    const expiresMs = Math.max(0, Date.parse(account.expiration ?? "")) || null;
+    const expires = expiresMs === null ? null : new Date(expiresMs).toISOString();
+    const isDisabled = account.status !== "on";
+    const label = `${account.name ?? ""} ${source.mark}`.trim();
+    const entry = { parent, secret, policy, expires, isDisabled, description, name: label };
+    const inlinePolicy = policy && JSON.stringify(policy);
+    this.planKey(
+      name,
+      { isDisabled, parent, inlinePolicy, expiresMs, policies: [], groups: [] },
+      {
+        subject,
+        changes: { serviceAccounts: { [name]: entry } },
+        needs: isOfRoot ? [] : [`user ${parent}`],
+      },
+    );
+  }
+
+  /** Returns false if the access key belongs to somebody else in Cairn. */
+  private planKey(name: string, wanted: KeyRights, step: Omit<IdentityStep, "text">): boolean {
+    const old = this.imported.get(name);
+    if (old === undefined && this.present.keys.some(({ accessKey }) => accessKey === name)) {
+      this.refuse(step.subject, "Cairn has an access key of this name that no import made");
+      return false;
+    }
+    const isSame = old !== undefined && meaningOf(old) === meaningOf(wanted);
+    if (isSame && step.needs.every((each) => this.unchanged.has(each)))
+      this.unchanged.add(step.subject);
+    const text = `${old ? "update" : "create"} it${wanted.isDisabled ? ", disabled" : ""}`;
+    this.changes.push({ ...step, text: isSame ? null : text });
+    return true;
+  }
+}
+
+const meaningOf = ({
+  isDisabled,
+  policies,
+  groups,
+  parent,
+  inlinePolicy,
+  expiresMs,
+}: KeyRights): string =>
+  canonical({
+    isDisabled,
+    policies,
+    groups,
+    parent,
+    expiresMs,
+    policy: JSON.parse(inlinePolicy ?? "null"),
+  });
+
+/** Why Cairn refuses a policy, or null if it does not. */
+function faultOf(document: PolicyDocument): string | null {
+  try {
+    checkedPolicy(JSON.stringify(document));
+    return null;
+  } catch (error) {
+    if (error instanceof EngineError) return error.message;
+    throw error;
+  }
+}

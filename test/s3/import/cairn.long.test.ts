@@ -1,0 +1,98 @@
+/** The guards of `cairn s3 import`, in this process, between two real nodes. */
+import { expect, test } from "bun:test";
+import { resolveCluster } from "../../../src/engine/client/cluster.ts";
+import { S3Client } from "../../../src/engine/client/s3.ts";
+import { BucketImporter } from "../../../src/engine/client/s3-import/bucket.ts";
+import { attempt, type ImportJob } from "../../../src/engine/client/s3-import/job.ts";
+import { UpBench } from "../../node/up-bench.ts";
+import { clientOf, versionsOf } from "./stores.ts";
+
+async function startStore(bench: UpBench) {
+  const { nodes, s3: key } = (await bench.up("--nodes", "1", "--no-merge")).ready;
+  const url = nodes[0]!.s3;
+  const client = new S3Client({ ...key, url }, 60_000);
+  return { url, client, sdk: clientOf(url, key.accessKey, key.secretKey) };
+}
+
+const publicPolicy = (Bucket: string) => {
+  const allow = { Effect: "Allow", Principal: "*", Action: "s3:GetObject" };
+  const Statement = [{ ...allow, Resource: `arn:aws:s3:::${Bucket}/*` }];
+  return { Bucket, Policy: JSON.stringify({ Statement }) };
+};
+
+test("an import loses, locks and exposes nothing", async () => {
+  await using there = await UpBench.open();
+  await using here = await UpBench.open();
+  const [source, target] = await Promise.all([startStore(there), startStore(here)]);
+  const [old, own] = [source.sdk, target.sdk];
+  const differencesAfter = async (bucket: string): Promise<string[]> => {
+    const differences: string[] = [];
+    const job: ImportJob = {
+      ...{ source: source.client, target: target.client, isMinio: false, isDryRun: false },
+      ...{ cluster: await resolveCluster(here.data), timeoutMs: 60_000, retry: { waitMs: 60_000 } },
+      tally: {
+        keys: 0,
+        found: 0,
+        foundBytes: 0,
+        copied: 0,
+        doneBytes: 0,
+        removed: 0,
+        updated: 0,
+        equal: 0,
+      },
+      report: async (kind, _, text) => void (kind === "difference" && differences.push(text)),
+    };
+    await attempt(job, bucket, "refused", () => new BucketImporter(job, bucket, "origin").run());
+    return differences;
+  };
+  const statusOf = async (path: string): Promise<number> =>
+    (await fetch(`${target.url}/${path}`)).status;
+
+  const vault = { Bucket: "vault", Key: "k" };
+  const setDefault = (Days?: number) =>
+    old.putObjectLockConfiguration({
+      ...vault,
+      ObjectLockConfiguration: {
+        ObjectLockEnabled: "Enabled",
+        ...(Days && { Rule: { DefaultRetention: { Mode: "COMPLIANCE", Days } } }),
+      },
+    });
+  await old.createBucket({ ...vault, ObjectLockEnabledForBucket: true });
+  for (const Body of ["first", "after the default was copied"]) {
+    await setDefault();
+    await old.putObject({ ...vault, Body, ServerSideEncryption: "AES256", Tagging: "a=b" });
+    await old.deleteObject(vault);
+    await setDefault(1);
+    expect(await differencesAfter("vault")).toEqual([]);
+    expect(await versionsOf(own, "vault")).toEqual(await versionsOf(old, "vault"));
+  }
+
+  const hidden = { Bucket: "hidden", Key: "k" };
+  await old.createBucket({ ...hidden, ObjectLockEnabledForBucket: true });
+  await old.putObject({ ...hidden, Body: "withdrawn" });
+  await old.putObject({
+    ...hidden,
+    Body: "new",
+    SSECustomerAlgorithm: "AES256",
+    SSECustomerKey: "k".repeat(32),
+  });
+  await old.putBucketPolicy(publicPolicy("hidden"));
+  expect(await differencesAfter("hidden")).toHaveLength(2);
+  expect(await statusOf("hidden/k")).toBe(403);
+
+  const shared = { Bucket: "shared", Key: "k" };
+  for (const side of [old, own]) await side.createBucket(shared);
+  await own.putObject({ ...shared, Body: "private" });
+  await old.putBucketPolicy(publicPolicy("shared"));
+  expect(await differencesAfter("shared")).toEqual([expect.stringContaining("no import wrote")]);
+  expect(await statusOf("shared/k")).toBe(403);
+
+  const emptied = { Bucket: "emptied", Key: "k" };
+  await old.createBucket(emptied);
+  await old.putObject({ ...emptied, Body: "the only copy" });
+  await old.putBucketPolicy(publicPolicy("emptied"));
+  expect(await differencesAfter("emptied")).toEqual([]);
+  await old.deleteObject(emptied);
+  expect(await differencesAfter("emptied")).toEqual([expect.stringContaining("is empty")]);
+  expect(await statusOf("emptied/k")).toBe(200);
+}, 120_000);

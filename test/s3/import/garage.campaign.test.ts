@@ -1,0 +1,92 @@
+/** `cairn s3 import` and `sync` with a real Garage, which has no versions, tags, locks or policies. */
+import { expect, test } from "bun:test";
+import { join } from "node:path";
+import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
+import { eventually } from "../../cluster/eventually.ts";
+import { UpBench } from "../../node/up-bench.ts";
+import { clientOf, MIB, ODD_KEY, objectsOf, putInParts, startS3 } from "./stores.ts";
+
+const [ACCESS_KEY, SECRET_KEY] = [`GK${"1".repeat(24)}`, "2".repeat(64)];
+
+async function startGarage(folder: string) {
+  const [rpcPort, s3Port] = await findFreePorts(2);
+  const config = join(folder, "garage.toml");
+  await Bun.write(
+    config,
+    `metadata_dir = "${folder}/garage-meta"
+    data_dir = "${folder}/garage-data"
+    replication_factor = 1
+    rpc_bind_addr = "127.0.0.1:${rpcPort}"
+    rpc_public_addr = "127.0.0.1:${rpcPort}"
+    rpc_secret = "${"3".repeat(64)}"
+    [s3_api]
+    s3_region = "garage"
+    api_bind_addr = "127.0.0.1:${s3Port}"`,
+  );
+  await using closers = new AsyncDisposableStack();
+  closers.use(Bun.spawn(["garage", "-c", config, "server"], { stderr: "ignore" }));
+  const garage = (...words: string[]) => Bun.$`garage -c ${config} ${words}`.quiet();
+  await eventually(
+    () => garage("status").nothrow(),
+    ({ exitCode }) => exitCode === 0,
+  );
+  const [id = ""] = (await garage("node", "id", "-q").text()).split("@");
+  await garage("layout", "assign", "-z", "a", "-c", "1G", id);
+  await garage("layout", "apply", "--version", "1");
+  await garage("key", "import", "--yes", ACCESS_KEY, SECRET_KEY);
+  await garage("key", "allow", "--create-bucket", ACCESS_KEY);
+  return Object.assign(closers.move(), { endpoint: `http://127.0.0.1:${s3Port}` });
+}
+
+test.skipIf(!Bun.which("garage"))(
+  "a Garage is imported, caught up with and copied back to (needs garage)",
+  async () => {
+    await using bench = await UpBench.open();
+    await using garage = await startGarage(bench.folder);
+    const { ready } = await bench.up("--nodes", "1", "--no-merge");
+    const old = clientOf(garage.endpoint, ACCESS_KEY, SECRET_KEY, "garage");
+    const own = clientOf(ready.nodes[0]!.s3, ready.s3.accessKey, ready.s3.secretKey);
+    const env = {
+      AWS_ACCESS_KEY_ID: ACCESS_KEY,
+      AWS_SECRET_ACCESS_KEY: SECRET_KEY,
+      AWS_REGION: "garage",
+    };
+    const s3 = async (...words: string[]): Promise<string> => {
+      const { status, stdout, stderr } = await startS3(bench, env, ...words);
+      expect(status, stdout + stderr).toBe(0);
+      return stdout + stderr;
+    };
+    const place = { Bucket: "docs", ContentType: "text/plain" };
+    for (const Bucket of ["docs", "back"]) await old.createBucket({ Bucket });
+    await old.putObject({ ...place, Key: ODD_KEY, Body: "odd", Metadata: { by: "me" } });
+    await old.putObject({ ...place, Key: "gone", Body: "" });
+    await putInParts(old, { ...place, Key: "large" }, [6 * MIB, MIB]);
+    const CORSRules = [{ AllowedOrigins: ["https://example.com"], AllowedMethods: ["GET"] }];
+    await old.putBucketCors({ ...place, CORSConfiguration: { CORSRules } });
+    const rule = {
+      ID: "old",
+      Status: "Enabled",
+      Filter: { Prefix: "tmp/" },
+      Expiration: { Days: 3 },
+    } as const;
+    await old.putBucketLifecycleConfiguration({
+      ...place,
+      LifecycleConfiguration: { Rules: [rule] },
+    });
+
+    expect(await s3("import", garage.endpoint)).toContain("3 versions copied");
+    expect((await own.getBucketCors(place)).CORSRules).toEqual(CORSRules);
+    expect((await own.getBucketLifecycleConfiguration(place)).Rules).toEqual([rule]);
+    await old.deleteObject({ ...place, Key: "gone" });
+    await old.putObject({ ...place, Key: ODD_KEY, Body: "new", CacheControl: "no-cache" });
+    const again = await s3("import", garage.endpoint);
+    expect(again).toContain("1 version copied (3 B), 1 removed");
+    expect(again).not.toContain("docs: set");
+    expect(await objectsOf(own, "docs")).toEqual(await objectsOf(old, "docs"));
+
+    await old.putObject({ Bucket: "back", Key: "extra", Body: "extra" });
+    await s3("sync", "s3://docs", `${garage.endpoint}/back`, "--delete");
+    expect(await objectsOf(old, "back")).toEqual(await objectsOf(own, "docs"));
+  },
+  120_000,
+);

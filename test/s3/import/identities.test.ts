@@ -1,0 +1,179 @@
+/** The steps by which `s3 import` carries MinIO's identities over, against a model of both stores. */
+import { expect, test } from "bun:test";
+import fc from "fast-check";
+import {
+  IdentityPlan,
+  type IdentityStep,
+  type MinioExport,
+} from "../../../src/engine/client/s3-import/identity-plan.ts";
+
+const BUCKETS = ["a", "b"];
+const SOURCE = { mark: "(from MinIO 1)", accessKey: "root" };
+type Statement = { Effect: string; Action: string; Resource: string };
+type Policy = { Version: string; Statement: Statement[] };
+
+/** Cairn refuses the action `s3:Unknown`, and so the whole policy. */
+const policies = fc
+  .array(
+    fc.record({
+      Effect: fc.constantFrom("Allow", "Allow", "Deny"),
+      Action: fc.constantFrom(...Array(7).fill("s3:GetObject"), "s3:Unknown"),
+      Resource: fc.constantFrom(...BUCKETS.map((bucket) => `arn:aws:s3:::${bucket}/*`)),
+    }),
+    { minLength: 1, maxLength: 2 },
+  )
+  .map((Statement): Policy => ({ Version: "2012-10-17", Statement }));
+const someOf = <T>(names: string[], value: fc.Arbitrary<T>) =>
+  fc.record(Object.fromEntries(names.map((name) => [name, value])), {
+    requiredKeys: [],
+  }) as fc.Arbitrary<Record<string, T>>;
+const status = fc.constantFrom("enabled", "enabled", "disabled");
+const secretKey = fc.constant("a-secret");
+const mapping = fc.subarray(["p", "q", "shared"]).map((names) => ({ policy: names.join() }));
+const exports = fc.record({
+  policies: someOf(["p", "q", "shared"], policies),
+  users: someOf(["u", "v", "own"], fc.record({ status, secretKey })),
+  groups: someOf(["g", "staff"], fc.record({ status, members: fc.subarray(["u", "v"]) })),
+  svcaccts: someOf(
+    ["s"],
+    fc.record({
+      secretKey,
+      parent: fc.constantFrom("u", "own", "ldap"),
+      status: fc.constantFrom("on", "off"),
+      sessionPolicy: fc.option(policies, { freq: 2 }),
+    }),
+  ),
+  user_mappings: someOf(["u", "v", "own"], mapping),
+  group_mappings: someOf(["g", "staff"], mapping),
+});
+
+function readable(all: readonly unknown[]): string[] {
+  const statements = all.flatMap((policy) => (policy as Policy | undefined)?.Statement ?? []);
+  const says = (effect: string, bucket: string): boolean =>
+    statements.some(
+      ({ Effect, Action, Resource }) =>
+        Effect === effect && Action === "s3:GetObject" && Resource.endsWith(`:${bucket}/*`),
+    );
+  return BUCKETS.filter((bucket) => says("Allow", bucket) && !says("Deny", bucket));
+}
+
+function rightsInMinio(from: MinioExport, name: string): string[] {
+  const account = from.svcaccts[name];
+  if (account !== undefined) {
+    const inherited = account.status === "on" ? rightsInMinio(from, account.parent) : [];
+    return inherited.filter(
+      (each) => !account.sessionPolicy || readable([account.sessionPolicy]).includes(each),
+    );
+  }
+  if (from.users[name]?.status !== "enabled") return [];
+  const groups = Object.entries(from.groups).filter(
+    ([, { status, members }]) => status === "enabled" && members?.includes(name),
+  );
+  const mapped = [from.user_mappings[name], ...groups.map(([group]) => from.group_mappings[group])];
+  return readable(
+    mapped.flatMap((each) => each?.policy.split(",") ?? []).map((each) => from.policies[each]),
+  );
+}
+
+const NEW_KEY = {
+  isDisabled: false,
+  policies: [] as string[],
+  groups: [] as string[],
+  parent: null as string | null,
+  policy: null as Policy | null,
+  name: "",
+};
+
+/** A cluster in which the user `own` has the policy `shared` through the group `staff`. */
+class Cluster {
+  readonly policies: Record<string, Policy> = {
+    shared: {
+      Version: "2012-10-17",
+      Statement: [{ Effect: "Allow", Action: "s3:GetObject", Resource: "arn:aws:s3:::a/*" }],
+    },
+  };
+  readonly groups: Record<string, { isDisabled: boolean; policies: string[] }> = {
+    staff: { isDisabled: false, policies: ["shared"] },
+  };
+  readonly keys: Record<string, typeof NEW_KEY> = { own: { ...NEW_KEY, groups: ["staff"] } };
+
+  plan(from: MinioExport): IdentityPlan {
+    const having = <T>(all: Record<string, T>, has: (each: T) => boolean): string[] =>
+      Object.keys(all).filter((name) => has(all[name]!));
+    const keys = Object.entries(this.keys).map(([accessKey, key]) => ({
+      accessKey,
+      name: key.name,
+      identity: { ...key, expiresMs: null, inlinePolicy: key.policy && JSON.stringify(key.policy) },
+    }));
+    const groups = Object.entries(this.groups).map(([name, group]) => ({
+      ...group,
+      name,
+      members: having(this.keys, (key) => key.groups.includes(name)),
+    }));
+    const policies = Object.entries(this.policies).map(([name, policy]) => ({
+      name,
+      text: JSON.stringify(policy),
+      users: having(this.keys, (key) => key.policies.includes(name)),
+      groups: having(this.groups, (group) => group.policies.includes(name)),
+    }));
+    return new IdentityPlan(from, { rootKey: "cairn-root", keys, groups, policies }, SOURCE);
+  }
+
+  take({ changes }: IdentityStep): void {
+    Object.assign(this.policies, changes.policies);
+    Object.assign(this.groups, changes.groups);
+    for (const [name, change] of Object.entries({ ...changes.users, ...changes.serviceAccounts }))
+      this.keys[name] = Object.assign({ ...NEW_KEY, ...this.keys[name] }, change);
+  }
+
+  rightsOf(name: string): string[] {
+    const key = this.keys[name];
+    if (key === undefined || key.isDisabled) return [];
+    if (key.parent !== null)
+      return this.rightsOf(key.parent).filter(
+        (each) => !key.policy || readable([key.policy]).includes(each),
+      );
+    const groups = key.groups.map((each) => this.groups[each]!).filter((each) => !each.isDisabled);
+    return readable(
+      [key, ...groups].flatMap((each) => each.policies).map((each) => this.policies[each]),
+    );
+  }
+}
+
+test("no step makes a key stronger than it is in MinIO, and every other outcome is listed", () => {
+  fc.assert(
+    fc.property(fc.array(exports, { minLength: 2, maxLength: 2 }), ([first, second]) => {
+      const cluster = new Cluster();
+      const names = ["u", "v", "s"];
+      // The third state changes only what policies say and what groups have.
+      const third = {
+        ...second!,
+        policies: first!.policies,
+        group_mappings: first!.group_mappings,
+      };
+      for (const from of [first!, second!, third]) {
+        const plan = cluster.plan(from);
+        const allowed = names.map((name) => [
+          ...cluster.rightsOf(name),
+          ...rightsInMinio(from, name),
+        ]);
+        const excess = (limits: string[][]): string[] =>
+          names.flatMap((name, at) =>
+            cluster.rightsOf(name).filter((each) => !limits[at]!.includes(each)),
+          );
+        const gained = plan.steps.flatMap((step) => {
+          cluster.take(step);
+          return excess(allowed);
+        });
+        const wanted = names.map((name) => rightsInMinio(from, name));
+        expect([gained, excess(wanted), cluster.rightsOf("own")]).toEqual([[], [], ["a"]]);
+        const listed = plan.differences.map(({ subject }) => subject.split(" ").at(-1));
+        for (const [at, name] of names.entries())
+          if (!listed.includes(name) && !listed.includes(from.svcaccts[name]?.parent ?? name))
+            expect(cluster.rightsOf(name)).toEqual(wanted[at]!);
+        expect(cluster.plan(from).steps.filter(({ text }) => text !== null)).toEqual([]);
+      }
+    }),
+    { seed: 107, numRuns: 150 },
+  );
+});
