@@ -1,5 +1,5 @@
 /**
- * The commands of docs/s3-from-minio.md, from a real MinIO to a real node.
+ * The steps by hand of docs/reference/import.md, from a real MinIO to a real node.
  */
 import { expect, test } from "bun:test";
 import { copyFileSync, readFileSync } from "node:fs";
@@ -11,7 +11,10 @@ import { PASSWORD, startMinio, USER } from "../interop/minio.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { PYTHON } from "../s3/python.ts";
 
-const BLOCKS = fencedBlocks(readFileSync(join(MANUAL_ROOT, "docs/s3-from-minio.md"), "utf8"), "sh");
+const BLOCKS = fencedBlocks(
+  readFileSync(join(MANUAL_ROOT, "docs/reference/import.md"), "utf8"),
+  "sh",
+);
 const SWITCH_AT = BLOCKS.findIndex((block) => block.startsWith("mc mirror"));
 const ODD_KEY = "a b+c/é&.txt";
 const WIDE_HEADERS = "by=Müller\u3000€;Content-Disposition=1.00\u202fPM.png";
@@ -51,7 +54,7 @@ async function contentsOf(s3: sdk.S3, Bucket: string): Promise<unknown[]> {
 test.skipIf(
   PYTHON === undefined || ["minio", "mc", "jq", "unzip"].some((tool) => !Bun.which(tool)),
 )(
-  "keys, settings and every version move from MinIO as the manual says (needs minio, mc, jq, unzip and boto3)",
+  "keys, settings and every version move from MinIO as the reference says (needs minio, mc, jq, unzip and boto3)",
   async () => {
     await using bench = await UpBench.open();
     await using minio = await startMinio(bench.folder);
@@ -147,11 +150,7 @@ test.skipIf(
       "small",
     ]);
     await expect(app.putObject({ ...docs, Body: "x" })).rejects.toThrow("Access Denied");
-    const page = await fetch(`${endpoint}/site/index.html`, {
-      headers: { origin: "https://example.com" },
-    });
-    expect(await page.text()).toBe("two");
-    expect(page.headers.get("access-control-allow-origin")).toBe("https://example.com");
+    expect(await (await fetch(`${endpoint}/site/index.html`)).text()).toBe("two");
   },
   120_000,
 );
