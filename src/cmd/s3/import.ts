@@ -38,6 +38,8 @@ export const s3Import = command({
   errors: [...S3_ERRORS, "BAD_OPTION", "DIFFERENCES"],
   hints: {
     S3_DENIED: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to the source's root key",
+    NOT_FOUND: "check the names of the buckets, and that the URL is the source's S3 port",
+    UNAVAILABLE: "check that the source runs, and see `cairn status`",
     DIFFERENCES: "if the source still takes writes, stop them and run this again",
   },
   examples: [

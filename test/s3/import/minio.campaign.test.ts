@@ -151,6 +151,7 @@ test.skipIf(lacksTools)("a dry run changes nothing (needs minio and mc)", async 
   const { status, summary, changes } = await runImport("--dry-run");
   expect([status, summary.copied]).toEqual([0, 69]);
   expect(changes).toContainValues(["site: set policy", "user former: create it, disabled"]);
+  expect(changes).not.toContain("policy diagnostics: update it");
   expect((await s3("user", "list", "--json")).stdout).toBe("");
   expect((await own.listBuckets()).Buckets).toEqual([]);
 });

@@ -10,6 +10,8 @@ import { IdentityPlan, type MinioExport } from "./identity-plan.ts";
 import { attempt, type ImportJob } from "./job.ts";
 
 const FILE_BYTES_MAX = 64 * 1_024 * 1_024;
+/** The last record of a ZIP archive without a comment. */
+const END_RECORD_BYTES = 22;
 const FILES = ["policies", "users", "groups", "svcaccts", "user_mappings", "group_mappings"];
 
 /** `accessKey` is the one that reads the source. */
@@ -42,7 +44,7 @@ export async function importIdentities(job: ImportJob, accessKey: string): Promi
 
 function parseExport(zip: Uint8Array, info: Uint8Array): { from: MinioExport; mark: string } {
   try {
-    const files = unzip(Buffer.from(zip));
+    const files = unzip(zip);
     // A missing file must not pass for an empty one, which would disable every user.
     const parsed = FILES.map((name) => [
       name,
@@ -58,18 +60,22 @@ function parseExport(zip: Uint8Array, info: Uint8Array): { from: MinioExport; ma
 }
 
 /** Reads the deflated text files of a ZIP archive, by its central directory. */
-function unzip(zip: Buffer): Map<string, string> {
-  const end = zip.lastIndexOf("PK\x05\x06");
+function unzip(zip: Uint8Array): Map<string, string> {
+  const view = new DataView(zip.buffer, zip.byteOffset, zip.byteLength);
+  const [u16, u32] = [
+    (at: number): number => view.getUint16(at, true),
+    (at: number): number => view.getUint32(at, true),
+  ];
+  const end = zip.length - END_RECORD_BYTES;
   const files = new Map<string, string>();
-  let at = zip.readUInt32LE(end + 16);
-  for (let leftCount = zip.readUInt16LE(end + 10); leftCount > 0; leftCount--) {
-    const nameEnd = at + 46 + zip.readUInt16LE(at + 28);
-    const header = zip.readUInt32LE(at + 42);
-    const start = header + 30 + zip.readUInt16LE(header + 26) + zip.readUInt16LE(header + 28);
-    const packed = zip.subarray(start, start + zip.readUInt32LE(at + 20));
+  let at = u32(end + 16);
+  for (let leftCount = u16(end + 10); leftCount > 0; leftCount--) {
+    const [header, nameEnd] = [u32(at + 42), at + 46 + u16(at + 28)];
+    const start = header + 30 + u16(header + 26) + u16(header + 28);
+    const packed = zip.subarray(start, start + u32(at + 20));
     const text = fromUtf8(inflateRawSync(packed, { maxOutputLength: FILE_BYTES_MAX }));
-    files.set(zip.toString("utf8", at + 46, nameEnd), text);
-    at = nameEnd + zip.readUInt16LE(at + 30) + zip.readUInt16LE(at + 32);
+    files.set(fromUtf8(zip.subarray(at + 46, nameEnd)), text);
+    at = nameEnd + u16(at + 30) + u16(at + 32);
   }
   return files;
 }

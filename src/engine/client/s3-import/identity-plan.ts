@@ -3,6 +3,7 @@
  * (docs/design/import.md). At no step has a key more rights than it had before, or has in MinIO. Pure.
  */
 import { EngineError } from "../../base/errors.ts";
+import { BUILT_IN_POLICIES } from "../../s3/api/access/named-policy.ts";
 import type { Declaration } from "../../s3/identity/declaration.ts";
 import { checkedPolicy } from "../../s3/identity/directory.ts";
 import { canonical } from "./job.ts";
@@ -94,7 +95,12 @@ export class IdentityPlan {
         identity && name?.endsWith(source.mark) ? [[accessKey, identity]] : [],
       ),
     );
-    for (const [name, document] of Object.entries(from.policies)) this.planPolicy(name, document);
+    const used = [from.user_mappings, from.group_mappings].flatMap((mappings) =>
+      Object.keys(mappings).flatMap((name) => this.policiesOf(mappings, name)),
+    );
+    // Storing MinIO's own text of a built-in policy would raise the format of a cluster without users.
+    for (const [name, document] of Object.entries(from.policies))
+      if (!BUILT_IN_POLICIES.has(name) || used.includes(name)) this.planPolicy(name, document);
     for (const [name, group] of Object.entries(from.groups)) this.planGroup(name, group);
     for (const [name, user] of Object.entries(from.users)) this.planUser(name, user);
     for (const [name, account] of Object.entries(from.svcaccts)) this.planAccount(name, account);
