@@ -302,3 +302,17 @@ test("a body that is read before it is admitted counts too, and may fill the bac
   backlog.add(0.75 * 2 ** 20);
   expect(await post()).toEndWith("SlowDown");
 });
+
+test("a client that does not read an endless response is cut off", async () => {
+  const ended = Promise.withResolvers<boolean>();
+  await using server = await serve({}, async (request) => {
+    const head = { status: 200, headers: {} };
+    for (let count = 0; count < 100 && !request.isGone(); count++)
+      request.sendAhead(head, "a".repeat(PIECE_BYTES));
+    ended.resolve(request.isGone());
+    return head;
+  });
+  const socket = server.open(GET).pause();
+  expect(await ended.promise).toBe(true);
+  socket.destroy();
+});

@@ -2,13 +2,16 @@
  * Posts events to the webhooks of the settings. A failure is reported without the URL, which may
  * hold a secret.
  */
+
 import { Semaphore } from "../../base/semaphore.ts";
 import { futureOf } from "../../host/task.ts";
 import type { Webhook } from "../../s3/chunks/deps.ts";
 import { WEBHOOK_WIDTH } from "../../s3/feed/delivery.ts";
 import type { WebhookConfig } from "../config/webhook-config.ts";
+import { boundedBody } from "../http/http-answer.ts";
 
 const ANSWER_MS = 30_000;
+const ANSWER_BYTES_MAX = 64 * 1_024;
 
 /** Of two webhooks with one name, the later one counts. */
 export const openWebhooks = (configs: readonly WebhookConfig[]): Map<string, Webhook> =>
@@ -33,7 +36,8 @@ function openWebhook({ endpoint, authToken }: WebhookConfig): Webhook {
         signal,
         redirect: "manual",
       });
-      await answer.body?.cancel();
+      // Only the status counts, but a connection is used again only if its answer was read.
+      await boundedBody(answer, "a webhook", ANSWER_BYTES_MAX).catch(() => {});
       return answer.ok ? null : `it answers with status ${answer.status}`;
     } catch (error) {
       if (stop.signal.aborted) return `it does not answer within ${ANSWER_MS / 1_000} s`;
