@@ -29,6 +29,7 @@ import { s3Mutants } from "./table/s3.ts";
 import { backgroundMutants } from "./table/s3-background.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
 import { feedMutants } from "./table/s3-feed.ts";
+import { identityMutants } from "./table/s3-identities.ts";
 import { lockMutants } from "./table/s3-lock.ts";
 import { minioMutants } from "./table/s3-minio.ts";
 import { scrubMutants } from "./table/scrubs.ts";
@@ -62,6 +63,7 @@ export const mutants: readonly Mutant[] = [
   ...auditMutants,
   ...lockMutants,
   ...minioMutants,
+  ...identityMutants,
   ...backgroundMutants,
   ...expiryMutants,
   ...feedMutants,

@@ -11,7 +11,7 @@ import { type Effect, PolicyJudge } from "./judge.ts";
 /** What the key's policies say. `isGranted` is whether its holder has the right without any policy. */
 function effectFor(
   call: S3Call,
-  action: Action | AccountAction,
+  action: Action | AccountAction | "ForceDeleteBucket",
   bucket: string,
   isGranted: boolean,
 ): Effect {
@@ -29,6 +29,14 @@ export function keyAllows(call: S3Call, action: Action, bucket: string): boolean
   const right = action === "CreateBucket" ? REQUIRED_RIGHT[action] : null;
   const isGranted = grantsAllow(call.caller.key?.grants ?? [], right, bucket, null);
   return effectFor(call, action, bucket, isGranted) === "allow";
+}
+
+/** Whether a policy's `s3:ForceDeleteBucket` is met. A key without policies needs only its grants. */
+export function mayForceDelete(call: S3Call): boolean {
+  const { key } = call.caller;
+  const isGranted =
+    key?.identity === undefined || grantsAllow(key.grants, "a", call.bucketName, null);
+  return effectFor(call, "ForceDeleteBucket", call.bucketName, isGranted) === "allow";
 }
 
 /** Whether ListBuckets shows a bucket, unless the bucket's policy says otherwise. */

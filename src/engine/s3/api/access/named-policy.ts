@@ -63,16 +63,8 @@ const GOVERNED_BY: Readonly<Record<string, readonly string[]>> = {
 };
 const GOVERNED = Object.values(GOVERNED_BY).flat();
 
-/** MinIO's actions for special cases of one of ours. Cairn can only deny the whole action. */
-const PART_OF: Readonly<Record<string, string>> = {
-  DeleteBucketCors: "PutBucketCORS",
-  ForceDeleteBucket: "DeleteBucket",
-};
-
-const PLAIN_ACTIONS = Object.keys(REQUIRED_RIGHT);
-const S3_ACTIONS = [
-  ...new Set([...PLAIN_ACTIONS, ...PLAIN_ACTIONS.map(versionedAction), ...Object.keys(PART_OF)]),
-];
+const PLAIN_ACTIONS = [...Object.keys(REQUIRED_RIGHT), "ForceDeleteBucket", "DeleteBucketCors"];
+const S3_ACTIONS = [...new Set([...PLAIN_ACTIONS, ...PLAIN_ACTIONS.map(versionedAction)])];
 /** Each action in lower case, with the name by which the evaluator knows it. */
 const KNOWN = [
   ...S3_ACTIONS.map((name) => [`s3:${name.toLowerCase()}`, name] as const),
@@ -104,7 +96,8 @@ function otherActions(texts: readonly string[], isAllow: boolean): string[] {
 function withImplied(named: readonly string[], isAllow: boolean): Set<string> {
   const actions = new Set(named);
   if (actions.has("GetObjectVersion")) actions.add("GetObject");
-  if (!isAllow) return actions.union(new Set(named.flatMap((action) => PART_OF[action] ?? [])));
+  // Cairn has one action for putting and deleting CORS rules.
+  if (!isAllow) return actions.has("DeleteBucketCors") ? actions.add("PutBucketCORS") : actions;
   if (actions.has("ListBucket")) actions.add("ListBucketVersions").add("HeadBucket");
   const plain = [...actions].filter((action) => !action.includes("ObjectVersion"));
   return new Set([...plain, ...plain.map(versionedAction)]);

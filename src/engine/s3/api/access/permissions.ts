@@ -183,6 +183,7 @@ export class Permissions {
     // As in S3, only those who may list the bucket learn that a key does not exist.
     if (found === null || found.version.isMarker) {
       if (effect === "allow") return this.allows({ action: "ListBucket", key });
+      if (caller.key?.identity !== undefined) return false;
       return versionId === null && this.allows({ action: "ListBucket", key, right: "r" });
     }
     if (effect === "allow") return true;

@@ -3,7 +3,7 @@
  */
 import { nextRowKey } from "../../metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../../metadata/schema.ts";
-import { keySeesBucket } from "../access/key-rights.ts";
+import { keySeesBucket, mayForceDelete } from "../access/key-rights.ts";
 import { Permissions } from "../access/permissions.ts";
 import {
   ACLS_OFF,
@@ -128,7 +128,10 @@ export async function createBucket(call: S3Call): Promise<S3Response> {
 }
 
 export async function deleteBucket(call: S3Call): Promise<S3Response> {
-  if (isForced(call)) await deleteByForce(call);
+  if (isForced(call)) {
+    if (!mayForceDelete(call)) throw new S3Error("AccessDenied");
+    await deleteByForce(call);
+  }
   await call.commit({ kind: "delete-bucket", ...call.inBucket });
   return NO_CONTENT();
 }

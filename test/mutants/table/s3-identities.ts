@@ -1,0 +1,88 @@
+/** Deliberate bugs in users, named policies, temporary keys and MinIO's admin API. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const inFile =
+  (file: string) =>
+  (name: string, title: string, edit: Edit): Mutant => ({
+    name: `identity.${name}`,
+    test: [`s3/identity/${file}`, title],
+    edits: [edit],
+  });
+const [rights, directory, adminApi] = ["rights", "directory", "admin-api"].map(inFile);
+
+const ENDS = "a disabled user ends its derived keys";
+const NO_MORE = "a derived key has no more than its parent";
+const EXPIRE = "expire by the voters";
+
+export const identityMutants: readonly Mutant[] = [
+  rights("disabled-parent-works", ENDS, ["parent === null || «user?.isDisabled»", "false"]),
+  rights("disabled-account-works", ENDS, [
+    "if («row?.identity?.isDisabled === true») return null",
+    "false",
+  ]),
+  rights("namesake-revives", ENDS, ["(parent?.identity?.generation ?? 0) !== generation", "false"]),
+  rights("leader-ignores-parent", ENDS, ["parent?.identity?.isDisabled === true", "false"]),
+  rights("policies-cached-for-good", NO_MORE, [
+    "known?.revision === revision",
+    "known !== undefined",
+  ]),
+  rights("grants-cached-for-good", "follows the grants", ["known.sources[1] === parent", "true"]),
+  rights("inline-ignored", NO_MORE, ["if («inline !== null» && this.effectOf", "false"]),
+  rights("inline-ignored-for-account", "follows the grants", ["identity.inline !== null", "false"]),
+  rights("bucket-allows-account", NO_MORE, [
+    "(«!isAllow» && principals.includes(call.accessKey))",
+    "true",
+  ]),
+  rights("own-deny-ignored", "a Deny wins", ["[...named, ...identity.denies]", "named"]),
+  rights("disabled-group-counts", "a Deny wins", ["group?.isDisabled !== false", "group === null"]),
+  rights("header-never-expires", EXPIRE, [
+    "if («canExpire(call)») await refuseExpiredKey",
+    "false",
+  ]),
+  rights("form-never-expires", EXPIRE, ["checkKeyExpiry(key, nowMs);", ";"]),
+  rights("token-renews-itself", "AssumeRole refuses", [
+    '(key.identity?.kind ?? "user") !== "user"',
+    "false",
+  ]),
+  rights("wildcard-publishes", "a wildcard neither", [
+    "GOVERNED.includes(name) ? «spelled === pattern»",
+    "true",
+  ]),
+  rights("wildcard-administers", "a wildcard neither", [
+    "isOfS3(name) || !isOfS3(pattern)",
+    "true",
+  ]),
+  directory("revision-unchecked", "random changes at the same time", [
+    "identityRevisionOf(rows) !== revision",
+    "false",
+  ]),
+  directory("revocation-undone", "does not undo a revocation", [
+    "if («!isSame») throw new LeaderRefusal",
+    "false",
+  ]),
+  directory("takes-a-key", "no name is taken", ["if («isAlone» || accessKey", "false"]),
+  directory("written-too-early", "before format 6", [
+    'if («command.kind === "identities"») return',
+    "false",
+  ]),
+  adminApi("any-settings-key-is-root", "only the root key", [
+    "«services.minio !== undefined» && row?.name",
+    "true",
+  ]),
+  adminApi("user-poses-as-root", "only the root key", [
+    "PRESET_KEY_NAME && «row.identity === null»",
+    "true",
+  ]),
+  adminApi("account-widens-itself", "only for itself", [
+    'this.call.caller.key?.identity?.kind === "user"',
+    "true",
+  ]),
+  adminApi("account-for-another", "only for itself", [
+    'admin.require("admin:CreateServiceAccount", parent);',
+    ";",
+  ]),
+  adminApi("takes-version-2", "takes no signature", [
+    "signature?.version !== ALGORITHM",
+    "signature === null",
+  ]),
+];

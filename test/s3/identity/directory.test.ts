@@ -1,0 +1,191 @@
+/** Changes to users, groups and policies: what is refused, what races do, and how settings declare them. */
+import { expect, test } from "bun:test";
+import fixture from "../../../fixtures/formats/s3-v6-identities/rows.json";
+import { nextBelow, pickRandom, prng } from "../../../src/engine/base/prng.ts";
+import { sleep } from "../../../src/engine/host/host.ts";
+import { toPromise } from "../../../src/engine/host/task.ts";
+import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
+import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
+import { readDirectory } from "../../../src/engine/s3/identity/edit.ts";
+import { parseIdentities } from "../../../src/engine/s3/identity/settings.ts";
+import { Master } from "../master.ts";
+import { Bench, keysOf, policy, statement } from "./bench.ts";
+
+const read = (bench: Bench) => toPromise(readDirectory(bench.editor));
+const refusalOf = (work: Promise<unknown>): Promise<string> =>
+  work.then(
+    () => "accepted",
+    (error) => `${error.code}: ${error.message}`,
+  );
+
+test("a policy with anything that cannot be enforced is refused whole, by name", async () => {
+  const bench = new Bench();
+  const all = statement("Allow", "s3:*");
+  const faults: [object, string][] = [
+    [statement("Deny", "s3:GetObjekt"), "s3:GetObjekt"],
+    [statement("Deny", "admin:CreateUsr"), "admin:CreateUsr"],
+    // biome-ignore lint/suspicious/noTemplateCurlyInString: a policy's variable
+    [statement("Deny", "s3:*", "docs/${jwt:sub}/*"), "jwt:sub"],
+    [{ ...all, Condition: { StringEquals: { "ldap:user": "x" } } }, "ldap:user"],
+    [{ ...all, Condition: { BinaryEquals: { "s3:prefix": "x" } } }, "BinaryEquals"],
+    [{ ...all, NotPrincipal: "*" }, "NotPrincipal"],
+    [{ ...all, Principal: { AWS: "bob" } }, "Principal"],
+    [{ ...all, Resource: "docs/*" }, "docs/*"],
+    [{ ...all, Resource: undefined }, "Resource"],
+    [{ ...all, NotAction: "s3:GetObject" }, "NotAction"],
+    [{ ...all, Sid: "x".repeat(20_480) }, "20480 bytes"],
+  ];
+  for (const [fault, name] of faults) {
+    const changes = { policies: { p: policy(all, fault) }, groups: { g: {} } };
+    expect(await refusalOf(bench.declare(changes))).toStartWith("USAGE");
+    expect(await refusalOf(bench.declare(changes))).toContain(name);
+  }
+  expect((await read(bench)).groups.size).toBe(0);
+});
+
+test("what is in use cannot be deleted, and no name is taken from another key", async () => {
+  const bench = new Bench();
+  await bench.user("alice", statement("Deny", "s3:*"));
+  await bench.account("job", "alice");
+  await bench.declare({ groups: { staff: {} }, users: { alice: { groups: ["staff"] } } });
+  bench.standalone("app", ["docs:r"]);
+  bench.standalone("gone", []);
+  bench.master.run({ kind: "revoke-key", accessKey: "gone" });
+  const secret = "a-long-secret";
+  const refused: [object, string][] = [
+    [{ policies: { alice: null } }, "S3_CONFLICT: alice still has the policy alice"],
+    [{ groups: { staff: null } }, "S3_CONFLICT: alice is still in the group staff"],
+    ...["app", "gone", "job", bench.root.accessKey].map((name) => [
+      { users: { [name]: { secret } } },
+      "S3_CONFLICT",
+    ]),
+    [{ serviceAccounts: { alice: { parent: "app", secret } } }, "S3_CONFLICT"],
+    [{ serviceAccounts: { job: { parent: "app" } } }, "S3_CONFLICT"],
+    ...["job", "gone", "nobody"].map((parent) => [
+      { serviceAccounts: { other: { parent, secret } } },
+      "NOT_FOUND",
+    ]),
+    [{ users: { alice: { policies: ["typo"] } } }, "NOT_FOUND"],
+    [{ users: { alice: { groups: ["typo"] } } }, "NOT_FOUND"],
+    [{ users: { "a*": { secret } } }, "USAGE"],
+    [{ users: { bob: { secret: "short" } } }, "USAGE"],
+    [{ users: { alice: { isDisabld: true } } }, 'USAGE: users.alice has "isDisabld"'],
+    [{ users: { alice: { isDisabled: "yes" } } }, "USAGE"],
+  ];
+  const { revision } = await read(bench);
+  for (const [changes, start] of refused)
+    expect(await refusalOf(bench.declare(changes))).toStartWith(start);
+  expect((await read(bench)).revision).toBe(revision);
+});
+
+test("a change does not undo a revocation that was committed meanwhile", async () => {
+  const bench = new Bench();
+  const alice = await bench.user("alice", statement("Allow", "s3:*"));
+  bench.beforeCommit = () => bench.master.run({ kind: "revoke-key", accessKey: "alice" });
+  const change = bench.declare({ users: { alice: { policies: ["readonly"] } } }, "present");
+  expect(await refusalOf(change)).toStartWith("NOT_FOUND");
+  expect(await bench.code(alice)).toBe("InvalidAccessKeyId");
+});
+
+test("random changes at the same time leave no reference to what is gone", async () => {
+  for (let seed = 1; seed <= 20; seed++) {
+    const [bench, random] = [new Bench(), prng(seed)];
+    const pick = (...names) => pickRandom(random, names);
+    const changes = [
+      () => ({ policies: { [pick("p", "q")]: pick(policy(), policy(), null) } }),
+      () => ({ groups: { [pick("g", "h")]: pick({}, { policies: [pick("p", "q")] }, null) } }),
+      () => ({
+        users: { [pick("u", "v")]: pick({ groups: [pick("g", "h")] }, { groups: [] }, null) },
+      }),
+      () => ({ users: { [pick("u", "v")]: { policies: pick(["p"], ["q"], []) } } }),
+      () => ({ serviceAccounts: { [pick("s", "t")]: pick({ parent: pick("u", "v") }, null) } }),
+    ];
+    // Each commit is delayed, so that other changes are read before it and committed after it.
+    const { commit, deps } = bench.table;
+    bench.table.commit = function* (command) {
+      for (let left = nextBelow(random, 3); left >= 0; left--) yield* sleep(deps, 1, "commit");
+      return yield* commit(command);
+    };
+    for (let round = 0; round < 12; round++) {
+      await Promise.all([1, 2, 3, 4].map(() => refusalOf(bench.declare(pick(...changes)()))));
+      const directory = await read(bench);
+      for (const [, { identity }] of directory.all()) {
+        for (const group of identity.groups) expect(directory.groups.get(group)).not.toBeNull();
+        expect(directory.policyNames()).toEqual(expect.arrayContaining(identity.policies));
+      }
+      for (const [, { policies }] of directory.groups.entries())
+        expect(directory.policyNames()).toEqual(expect.arrayContaining(policies));
+    }
+  }
+});
+
+test("the rows of deleted keys and of their service accounts go away", async () => {
+  const bench = new Bench();
+  await bench.user("alice");
+  await bench.account("job", "alice");
+  await bench.declare({ users: { alice: null } });
+  expect((await read(bench)).keys.size).toBe(2);
+  bench.table.deps.timeMs = () => Date.now() + 2 * 86_400_000;
+  await bench.declare({ groups: { any: {} } });
+  expect((await read(bench)).keys.size).toBe(0);
+});
+
+test("settings set the fields that they name, write nothing twice, and enable no disabled user", async () => {
+  const bench = new Bench();
+  const text = `users:\n  app: {secret: app-secret-key, policies: [readonly]}\n`;
+  const start = () => bench.declare(parseIdentities(text, undefined), "settings");
+  await start();
+  const { revision } = await read(bench);
+  await start();
+  expect((await read(bench)).revision).toBe(revision);
+  await bench.declare({ users: { app: { policies: ["readwrite"] } } });
+  await start();
+  expect(await bench.allows(keysOf("app"), "GET /docs/k", "DELETE /docs/k")).toEqual([true, false]);
+  await bench.declare({ users: { app: { isDisabled: true } } });
+  await start();
+  expect(await bench.code(keysOf("app"))).toBe("InvalidAccessKeyId");
+});
+
+test("a mistake in the settings is found before the start, and its error shows no secret", () => {
+  for (const [text, words] of [
+    ["users: {app: {secret: hunter2-hunter2", "neither valid YAML nor JSON"],
+    ["users: {app: {policies: [readonly]}}", "needs a secret"],
+    ["users: {app: {secret: hunter2-hunter2, policies: [typo]}}", 'no policy "typo"'],
+    ["user: {}", 'has "user"'],
+    ["- app", "must map names"],
+    ["serviceAccounts: {job: {secret: hunter2-hunter2, parent: other}}", 'no user "other"'],
+    ["serviceAccounts: {job: {secret: hunter2-hunter2, parent: root, expires: soon}}", "a time"],
+  ]) {
+    expect(() => parseIdentities(text, "root")).toThrow(words);
+    expect(() => parseIdentities(text, "root")).not.toThrow("hunter2");
+  }
+});
+
+test("the leader writes no identity before format 6", () => {
+  const master = new Master();
+  const command = { kind: "identities", by: "", revision: 0, writes: [] } as const;
+  master.upgrade(undefined, 5);
+  expect(master.run(command).error).toBe("ServiceUnavailable");
+  master.upgrade();
+  expect(master.run(command).error).toBe("");
+});
+
+test("format 6 of S3: users, groups, policies, service accounts and a token read as they were written", async () => {
+  const bench = new Bench();
+  bench.keyring = new Keyring(Uint8Array.fromHex(fixture.secret));
+  bench.aheadMs = fixture.timeMs - Date.now();
+  const ops = fixture.rows.map(([key, value]) => ({
+    op: "put",
+    key: Uint8Array.fromHex(key),
+    value: Uint8Array.fromHex(value),
+  }));
+  addToOverlay(bench.master.layer, 0, ops);
+  const lines = ["GET /docs/k", "DELETE /docs/k", "DELETE /docs/alice/k"];
+  expect(await bench.allows(keysOf("alice"), ...lines)).toEqual([true, false, true]);
+  for (const keys of [keysOf("job"), fixture.temporary]) {
+    expect(await bench.code(keys)).toBe("NoSuchKey");
+    expect(await bench.allows(keys, lines[2])).toEqual([false]);
+  }
+  for (const name of ["disabled", "deleted"])
+    expect(await bench.code(keysOf(name))).toBe("InvalidAccessKeyId");
+});
