@@ -47,7 +47,8 @@ const OF_PREFIX = [
   { StringNotLike: { "s3:prefix": "pub/*" } },
 ];
 
-function randomPolicy(random): object {
+/** MinIO cannot store an inline policy that has `NotAction`. */
+function randomPolicy(random, isNamed = false): object {
   const words = (text: string, prefix: string): string[] =>
     Array.from(
       { length: 1 + nextBelow(random, 3) },
@@ -67,7 +68,9 @@ function randomPolicy(random): object {
         ...resources,
         Condition: pickRandom(random, OF_PREFIX),
       };
-    const actions = { [nextChance(random, 0.1) ? "NotAction" : "Action"]: words(ACTIONS, "s3:") };
+    const actions = {
+      [nextChance(random, 0.1) && isNamed ? "NotAction" : "Action"]: words(ACTIONS, "s3:"),
+    };
     const Condition = nextChance(random, 0.2) ? pickRandom(random, CONDITIONS) : undefined;
     return { Effect, ...actions, ...resources, Condition };
   };
@@ -133,10 +136,13 @@ async function allowedOn({ url }: Server, keys: Keys): Promise<Set<string>> {
   return allowed;
 }
 
-export type Tally = { decisions: number; allowed: number; wider: string[]; stricter: string[] };
+/**
+ * The requests that Cairn may refuse though MinIO allows them. A Deny of an action that MinIO does not
+ * check, such as one for versions, holds in Cairn, and `NotAction` gives no right to administer.
+ */
+const MAY_BE_STRICTER = /admin\/v3|^HEAD|versionId|\?versions|\?acl|with tags$/;
 
-/** `wider` has what only Cairn allows, each with the commands before it, and `stricter` what only MinIO allows. */
-export async function compareWithMinio(seed: number, roundCount: number): Promise<Tally> {
+export async function checkAgainstMinio(seed: number, roundCount: number): Promise<void> {
   const random = prng(seed);
   await using cluster = await new Cluster().open(["--nodes", "1"]);
   const { folder } = cluster.bench;
@@ -176,7 +182,7 @@ export async function compareWithMinio(seed: number, roundCount: number): Promis
   const pick = (names: readonly string[]): string => pickRandom(random, names);
   const holder = (): string => pick([`--user ${pick(USERS)}`, `--group ${pick(GROUPS)}`]);
   const setPolicy = (name: string) =>
-    mc(`policy create @ ${name} policy.json`, randomPolicy(random));
+    mc(`policy create @ ${name} policy.json`, randomPolicy(random, true));
   const addUser = (name: string) => mc(`user add @ ${name} ${keysOf(name).secretKey}`);
   /** Each key by its name, as each server knows it. */
   const keys = new Map(USERS.map((name) => [name, [keysOf(name), keysOf(name)]]));
@@ -198,10 +204,8 @@ export async function compareWithMinio(seed: number, roundCount: number): Promis
       answers.push(
         await sendRaw(signRaw(url, parent === "root" ? root : keysOf(parent), stsRequest(form))),
       );
-    const [ours, theirs] = answers.map(({ status, text }) => (status === 403 ? "refused" : text));
-    if (theirs === "refused") expect(ours).toBe(theirs);
-    else if (answers[1].status !== 200) console.log(story.at(-1), theirs);
-    else
+    expect(answers[0].status).toBe(answers[1].status);
+    if (answers[0].status === 200)
       keys.set(
         name,
         answers.map(({ text }) => temporaryKeysIn(text)),
@@ -229,22 +233,29 @@ export async function compareWithMinio(seed: number, roundCount: number): Promis
       await mc(`policy attach @ ${pick(POLICIES)} --user ${name}`);
     },
   ];
-  const tally: Tally = { decisions: 0, allowed: 0, wider: [], stricter: [] };
+  const tally = { decisions: 0, allowed: 0, stricter: 0 };
   for (let round = 0; round < roundCount; round++) {
+    if (round > 0) await setPolicy(pick(POLICIES));
+    if (round > 0) await pickRandom(random, changes)();
     await addTemporary(pick(["token1", "token2"]));
     for (const [name, pair] of keys) {
       const [ours, theirs] = await Promise.all(
         servers.map((each, at) => allowedOn(each, pair[at])),
       );
-      const wider = [...ours.difference(theirs)];
-      if (wider.length > 0)
-        tally.wider.push(`${story.join("\n")}\nonly Cairn allows ${name}: ${wider}`);
+      const stricter = [...theirs.difference(ours)];
+      const faults = [
+        ...[...ours.difference(theirs)].map((each) => `only Cairn allows ${name}: ${each}`),
+        ...stricter.flatMap((each) =>
+          MAY_BE_STRICTER.test(each) ? [] : `only MinIO allows ${name}: ${each}`,
+        ),
+      ];
+      expect(faults.length === 0 ? "" : [...story, ...faults].join("\n")).toBe("");
       tally.decisions += probes().length + BUCKETS.length;
       tally.allowed += ours.size;
-      tally.stricter.push(...theirs.difference(ours));
+      tally.stricter += stricter.length;
     }
-    await setPolicy(pick(POLICIES));
-    await pickRandom(random, changes)();
   }
-  return tally;
+  expect(tally.allowed).toBeGreaterThan(0);
+  expect(tally.allowed).toBeLessThan(tally.decisions);
+  console.log(`note: seed ${seed}: ${JSON.stringify(tally)}`);
 }

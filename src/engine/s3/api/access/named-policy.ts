@@ -99,6 +99,7 @@ function withImplied(named: readonly string[], isAllow: boolean): Set<string> {
   // Cairn has one action for putting and deleting CORS rules.
   if (!isAllow) return actions.has("DeleteBucketCors") ? actions.add("PutBucketCORS") : actions;
   if (actions.has("ListBucket")) actions.add("ListBucketVersions").add("HeadBucket");
+  else actions.delete("HeadBucket");
   const plain = [...actions].filter((action) => !action.includes("ObjectVersion"));
   return new Set([...plain, ...plain.map(versionedAction)]);
 }
