@@ -8,7 +8,7 @@ import { testSeeds } from "./seed-sample.ts";
 onlyComputes();
 
 testSeeds({ merge: 60, promotion: 30, witness: 20, sync: 30, table: 30, expiry: 15, audit: 12 });
-testSeeds({ founding: 30, intake: 10, feed: 8 });
+testSeeds({ founding: 30, intake: 10, feed: 5 });
 
 test("seeds are the same runs when the binary splits them among processes", async () => {
   const area = areas.find(({ name }) => name === "merge")!;

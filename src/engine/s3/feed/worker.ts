@@ -17,8 +17,8 @@ import { keptFrom } from "./write.ts";
 export const FEED_TURN_MS = 1_000;
 /** A listener that has not renewed its row for this long is gone. */
 export const LISTENER_LEASE_MS = 60_000;
-/** The delay from a commit to its readers, in which further commits gather. */
-const WAKE_MS = 10;
+/** The shortest time between two wakes. Under load, changes gather in it, and each then costs less. */
+const WAKE_MS = 50;
 const TRIMS_PER_TURN_MAX = 64;
 
 const nameOf = ({ type, feed, name, id }: Subscriber): string => `${type} ${feed} ${id} ${name}`;
@@ -34,6 +34,7 @@ export class FeedWorker {
   private silentSinceMs = new Map<string, number>();
   private readonly readers = new Set<() => void>();
   private isWaking = false;
+  private wokenMs = Number.NEGATIVE_INFINITY;
 
   constructor(deps: S3Deps) {
     this.deps = deps;
@@ -45,8 +46,10 @@ export class FeedWorker {
     if (this.isWaking || count === 0) return;
     this.isWaking = true;
     // Each reader and delivery then reads a few rows, so many of them are woken less often.
-    this.deps.timer(Math.max(WAKE_MS, count / 4), "feed", () => {
+    const leftMs = this.wokenMs + Math.max(WAKE_MS, count / 4) - this.deps.monotonicMs();
+    this.deps.timer(Math.max(1, leftMs), "feed", () => {
       this.isWaking = false;
+      this.wokenMs = this.deps.monotonicMs();
       for (const reader of [...this.readers]) reader();
       for (const delivery of this.deliveries.values()) this.start(delivery);
     });
