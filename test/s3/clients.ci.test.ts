@@ -188,7 +188,12 @@ test.skipIf(!HAS_MC)("mc: ready, and the error of admin", () =>
   passes(`
     mc alias set a $A $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY
     mc ready a
-    { mc admin user list a 2>&1 || true; } | grep "does not have MinIO's admin API"`),
+    mc admin info a | grep Bucket
+    mc mb a/limited && mc quota set b/limited --size 1KiB && mc quota info c/limited | grep "1.0 KiB"
+    if mc cp source/large a/limited/; then exit 1; fi
+    mc quota clear a/limited && mc cp source/large a/limited/
+    mc admin accesskey list a one two
+    { mc admin config get a api 2>&1 || true; } | grep "Of MinIO's admin API it has"`),
 );
 
 test.skipIf(!HAS_MC)("mc: mirror -a, anonymous set, ilm rule add, tags", () =>

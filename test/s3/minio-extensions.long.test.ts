@@ -7,6 +7,8 @@ import { sendRaw, signRaw, signRawV2 } from "./cluster.ts";
 
 setDefaultTimeout(120_000);
 const ROOT = { accessKey: "tester", secretKey: "a-test-password" };
+const WRITER = { accessKey: "writer", secretKey: "writer-secret" };
+const USERS = "users: { writer: { secret: writer-secret, policies: [writeonly] } }";
 const FORCE = { "x-minio-force-delete": "true" };
 const live = new SettingsCluster();
 const url = (): string => `http://127.0.0.1:${live.port("a", 4)}`;
@@ -17,6 +19,7 @@ async function serve(...more: string[]): Promise<void> {
   );
   variables.push(`MINIO_ROOT_USER=${ROOT.accessKey}`, `MINIO_ROOT_PASSWORD=${ROOT.secretKey}`);
   variables.push("CAIRN_LISTEN=127.0.0.1", "MINIO_BROWSER=off", `MINIO_VOLUMES=${live.path("a")}`);
+  variables.push(`CAIRN_S3_IDENTITIES=${USERS}`);
   live.spawn("a", ["env", ...variables, ...more, ...live.bench.program, "--quiet", "server"]);
   await eventually(
     () => fetch(`${url()}/minio/health/ready`).catch(() => null),
@@ -177,6 +180,19 @@ test("a form stores the type of its file, unless a field names one", async () =>
     await unsigned("POST", "/forms", headers, part("key", "k") + field + file);
     expect((await send("GET", "/forms/k")).text).toContain(`content-type: ${type}`);
   }
+});
+
+test("users of the settings exist, and an upload of one who may not publish stays private", async () => {
+  await put("/uploads");
+  for (const body of ["small", "large".repeat(500_000)]) {
+    const headers = { "x-amz-acl": "public-read" };
+    const request = signRaw(url(), WRITER, { method: "PUT", path: "/uploads/k", headers, body });
+    expect((await sendRaw(request)).status).toBe(200);
+    expect((await unsigned("GET", "/uploads/k")).status).toBe(403);
+  }
+  expect(
+    (await sendRaw(signRaw(url(), WRITER, { method: "GET", path: "/uploads/k" }))).status,
+  ).toBe(403);
 });
 
 test("public ACLs are in force and the first is logged, unless a variable turns them off", async () => {

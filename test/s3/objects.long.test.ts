@@ -362,25 +362,25 @@ test("an upload may begin with a condition, use SHA-512 and have the SDKs' other
   expect((await raw(begin)).status).toBe(412);
 });
 
-test("a call to STS is refused in the form that its clients parse", async () => {
+test("a call to STS that Cairn lacks is refused in the form that its clients parse", async () => {
   const headers = { "content-type": "application/x-www-form-urlencoded; charset=utf-8" };
   for (const ask of [
-    { method: "POST", path: "/", headers, body: "Action=AssumeRole" },
+    { method: "POST", path: "/", headers, body: "Action=GetSessionToken" },
     { method: "GET", path: "/?Action=AssumeRoleWithWebIdentity" },
   ]) {
     const { status, text } = await raw(ask);
     expect(status).toBe(501);
     expect(text).toMatch(
-      /<ErrorResponse xmlns="https:..sts.*<Error>.*<Code>NotImplemented<.*no STS/,
+      /<ErrorResponse xmlns="https:..sts.*<Error>.*<Code>NotImplemented<.*other than AssumeRole/,
     );
   }
   expect((await raw({ method: "POST", path: "/" })).status).toBe(405);
   expect((await raw({ method: "GET", path: "/", headers })).status).toBe(200);
 });
 
-test("MinIO's admin API is refused by name, unless a bucket is called minio", async () => {
+test("the rest of MinIO's admin API is refused by name, unless a bucket is called minio", async () => {
   const said = async (path: string) => (await raw({ method: "GET", path })).text;
-  expect(await said("/minio/admin/v3/info")).toContain("MinIO's admin API");
+  expect(await said("/minio/admin/v3/config")).toContain("MinIO's admin API");
   await a.createBucket({ Bucket: "minio" });
   for (const Key of ["admin/v3/info", "health/live"]) {
     await a.putObject({ Bucket: "minio", Key, Body: "an object" });

@@ -52,6 +52,7 @@ export const identityMutants: readonly Mutant[] = [
     "isOfS3(name) || !isOfS3(pattern)",
     "true",
   ]),
+  rights("creator-publishes", "a new bucket is public", ['!may("PutBucketAcl")', "false"]),
   directory("revision-unchecked", "random changes at the same time", [
     "identityRevisionOf(rows) !== revision",
     "false",

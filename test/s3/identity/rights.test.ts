@@ -197,6 +197,18 @@ test("a wildcard neither publishes data nor administers", async () => {
   expect(await bench.allows(wide, "GET /minio/admin/v3/groups")).toEqual([false]);
 });
 
+test("a new bucket is public or locked only if its creator may make it so", async () => {
+  const bench = new Bench();
+  const alice = await bench.user("alice", statement("Allow", "s3:CreateBucket"));
+  const open = { headers: { "x-amz-acl": "public-read-write" } };
+  const locked = { headers: { "x-amz-bucket-object-lock-enabled": "true" } };
+  for (const more of [open, locked])
+    expect(await bench.code(alice, "PUT /own", more)).toBe("AccessDenied");
+  bench.minio = { region: "us-east-1", origins: [] };
+  expect(await bench.code(alice, "PUT /own", open)).toBe("ok");
+  expect((await bench.send(bench.root, "GET", "/own?acl")).text).not.toContain("AllUsers");
+});
+
 test("a forced delete of a bucket needs its own action, as in MinIO", async () => {
   const bench = new Bench();
   const plain = ["s3:DeleteBucket", "s3:DeleteObject", "s3:ListBucket"];

@@ -52,6 +52,8 @@ export type S3Services = DataPath & {
   readonly lanes: LaneJobs;
   readonly large: LargeReads;
   readonly listBudget: ListBudget;
+  /** When the gateway first served, by the monotonic clock. */
+  readonly openedMs: number;
   readonly table: S3Node;
   readonly log: LogClient;
   readonly keyring: Keyring;

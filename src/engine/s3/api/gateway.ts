@@ -12,8 +12,9 @@ import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
 import { awaitFreshness } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
+import { dropBarredAcl } from "./access/barred-acl.ts";
 import { fetchAgreedTime, policyNeedsTime, timeForExpiry } from "./access/context.ts";
-import { keyAllows } from "./access/key-rights.ts";
+import { mayCreateBucket } from "./access/key-rights.ts";
 import { Permissions } from "./access/permissions.ts";
 import { AUTH_PARAMETERS, parseSignature, type SignatureClaim } from "./auth/auth.ts";
 import { authenticate, canExpire, refuseExpiredKey } from "./auth/caller.ts";
@@ -164,6 +165,7 @@ export class S3Gateway {
       lanes: options.lanes(),
       large: options.large,
       listBudget: new ListBudget(table.deps),
+      openedMs: table.deps.monotonicMs(),
     };
     return this.services;
   }
@@ -243,6 +245,8 @@ export class S3Gateway {
     authenticate(call, target, claim);
     if (canExpire(call)) await refuseExpiredKey(call);
     if (policyNeedsTime(call, call.bucketName)) await fetchAgreedTime(call);
+    if (route.access === "new-object" || route.access === "CreateBucket")
+      dropBarredAcl(call, request.headers, call.key);
   }
 }
 
@@ -257,9 +261,9 @@ function completed(response: S3Response, call: S3Call | null, id: string): S3Res
 }
 
 function isAllowed(call: S3Call, { access }: S3Route): boolean {
-  const { bucketName, key, caller, query } = call;
+  const { key, caller, query } = call;
   if (access === "key") return caller.key !== null;
-  if (access === "CreateBucket") return keyAllows(call, access, bucketName);
+  if (access === "CreateBucket") return mayCreateBucket(call);
   const permissions = new Permissions(call);
   const named = { key: key || undefined, versionId: query.get("versionId") };
   switch (access) {

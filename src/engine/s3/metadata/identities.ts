@@ -28,7 +28,6 @@ export const policyRow = record("named policy", {
   createdMs: u53,
   updatedMs: u53,
 });
-export type PolicyRow = ReturnType<typeof policyRow.decode>;
 
 export const identityKeys = {
   group: (name: string) => concatBytes(prefixes.identity, utf8(`g${name}`)),

@@ -5,8 +5,10 @@
 import { keyRow, rowKeys } from "../../metadata/schema.ts";
 import { grantsAllow, PRESET_KEY_NAME } from "../auth/keys.ts";
 import type { S3Call } from "../call.ts";
+import { flagIn, LOCK_ENABLED_HEADER } from "../lock/headers.ts";
 import { type AccountAction, type Action, REQUIRED_RIGHT } from "./actions.ts";
 import { type Effect, PolicyJudge } from "./judge.ts";
+import { aclIn } from "./settings.ts";
 
 /** What the key's policies say. `isGranted` is whether its holder has the right without any policy. */
 function effectFor(
@@ -26,9 +28,18 @@ function effectFor(
 }
 
 export function keyAllows(call: S3Call, action: Action, bucket: string): boolean {
-  const right = action === "CreateBucket" ? REQUIRED_RIGHT[action] : null;
+  const right = action === "ListBucket" ? null : REQUIRED_RIGHT[action];
   const isGranted = grantsAllow(call.caller.key?.grants ?? [], right, bucket, null);
   return effectFor(call, action, bucket, isGranted) === "allow";
+}
+
+/** Whether the request may create its bucket, with the ACL and the Object Lock of its headers. */
+export function mayCreateBucket(call: S3Call): boolean {
+  const may = (action: Action): boolean => keyAllows(call, action, call.bucketName);
+  if (!may("CreateBucket")) return false;
+  if ((aclIn(call.headers) ?? "private") !== "private" && !may("PutBucketAcl")) return false;
+  const isLocked = flagIn(call.headers, LOCK_ENABLED_HEADER);
+  return !isLocked || (may("PutBucketObjectLockConfiguration") && may("PutBucketVersioning"));
 }
 
 /** Whether a policy's `s3:ForceDeleteBucket` is met. A key without policies needs only its grants. */

@@ -63,9 +63,11 @@ async function getInfo(admin: AdminCall): Promise<object> {
   admin.require("admin:ServerInfo");
   const { services, headers } = admin.call;
   const { deps, placement } = services.table;
+  const uptimeS = Math.floor((deps.monotonicMs() - services.openedMs) / 1_000);
   const servers = deps.members().map((node) => ({
     state: placement.isDown(node) ? "offline" : "online",
     endpoint: node === deps.self ? headers.get("host") : node,
+    uptime: node === deps.self ? uptimeS : undefined,
     version: "Cairn",
   }));
   const region = services.minio?.region ?? REGION;
