@@ -184,12 +184,12 @@ test.skipIf(!HAS_MC)("mc: mb --with-lock, retention, legalhold", () =>
     mc cat b/vault/large | cmp - source/large`),
 );
 
-test.skipIf(!HAS_MC)("mc: ready, and the error of admin", () =>
+test.skipIf(!HAS_MC)("mc: ready, info, quotas, and the error for the rest of admin", () =>
   passes(`
     mc alias set a $A $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY
     mc ready a
     mc admin info a | grep Bucket
-    mc mb a/limited && mc quota set b/limited --size 1KiB && mc quota info c/limited | grep "1.0 KiB"
+    mc mb a/limited && mc quota set a/limited --size 1KiB && mc quota info a/limited | grep "1.0 KiB"
     if mc cp source/large a/limited/; then exit 1; fi
     mc quota clear a/limited && mc cp source/large a/limited/
     mc admin accesskey list a one two
