@@ -2,12 +2,18 @@
  * The gateway against every input of every operation in botocore's description of S3. An input is
  * refused, or has an effect that this test sees, or is named below with the reason why it need not.
  */
-import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { liveCluster } from "../cluster/cluster.ts";
 import { type RawAnswer, sdkAt, sendRaw, signRaw } from "./cluster.ts";
+import { ARN, Receiver } from "./feed/receiver.ts";
 import { PYTHON } from "./python.ts";
 
 setDefaultTimeout(240_000);
+const receiver = new Receiver();
+process.env["MINIO_NOTIFY_WEBHOOK_ENABLE_main"] = "on";
+process.env["MINIO_NOTIFY_WEBHOOK_ENDPOINT_main"] = receiver.url;
+afterAll(() => receiver[Symbol.dispose]());
 const live = liveCluster(60_000);
 
 type Member = {
@@ -47,6 +53,7 @@ const LIFECYCLE = `<LifecycleConfiguration><Rule><ID>a</ID><Filter><And>${FILTER
   )
   .join("")}</LifecycleConfiguration>`;
 const ACL = `<AccessControlPolicy><Owner><ID>cairn</ID><DisplayName>cairn</DisplayName></Owner><AccessControlList><Grant><Grantee><ID>cairn</ID><DisplayName>cairn</DisplayName></Grantee><Permission>FULL_CONTROL</Permission></Grant><Grant><Grantee><URI>http://acs.amazonaws.com/groups/global/AllUsers</URI></Grantee><Permission>READ</Permission></Grant></AccessControlList></AccessControlPolicy>`;
+const NOTIFICATION = `<NotificationConfiguration><QueueConfiguration><Id>a</Id><Event>s3:ObjectCreated:*</Event><Queue>${ARN}</Queue><Filter><S3Key><FilterRule><Name>prefix</Name><Value>p</Value></FilterRule></S3Key></Filter></QueueConfiguration></NotificationConfiguration>`;
 const ETAG = `"${Bun.MD5.hash("data", "hex")}"`;
 
 /** The operations that take a document. Each value in a setting must be read back. */
@@ -61,6 +68,8 @@ const BODIES: Readonly<Record<string, string>> = {
     "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault><BucketKeyEnabled>true</BucketKeyEnabled><BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes></Rule></ServerSideEncryptionConfiguration>",
   PutBucketLifecycle: LIFECYCLE,
   PutBucketLifecycleConfiguration: LIFECYCLE,
+  PutBucketNotification: NOTIFICATION,
+  PutBucketNotificationConfiguration: NOTIFICATION,
   PutBucketOwnershipControls:
     "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>",
   PutBucketPolicy:
@@ -90,6 +99,8 @@ const PASSED_OVER = [
   "DeleteObject x-amz-bypass-governance-retention",
   "DeleteObjects x-amz-bypass-governance-retention",
   "x-amz-bucket-object-lock-token",
+  // No test event is sent to a webhook in any case.
+  "x-amz-skip-destination-validation",
   // It only announces a checksum header or trailer, which is verified.
   "x-amz-sdk-checksum-algorithm",
   // These are not S3's. They also show that equal requests get equal answers.
