@@ -10,6 +10,7 @@ import { quoteIfUnsafe } from "./address.ts";
 import {
   changeIdentities,
   IDENTITY_ERRORS as errors,
+  IDENTITY_HINTS as hints,
   isDisabledBy,
   namesText,
   RAISES_FORMAT_6,
@@ -43,15 +44,22 @@ const userCreate = command({
   name: "s3 user create",
   summary: "Create a user, whose name is its access key",
   details: `Without a given secret, it prints a new one, once. The user can do nothing until it has a policy or a group. ${RAISES_FORMAT_6}`,
-  args: nameArg("user"),
+  args: [
+    ...nameArg("user"),
+    { name: "secret", optional: true, description: "the same as --secret-key" },
+  ],
   options: [policyOption, groupOption, ...secretOptions],
   errors,
+  hints,
   examples: ["cairn s3 user create alice --policy readwrite"],
   async run(ctx) {
     const { name } = ctx.args;
     const { policy, group } = ctx.options;
     const user = { policies: namesIn(policy), groups: namesIn(group) };
-    const users = { [name]: { ...user, secret: await secretFrom(ctx.options) } };
+    const secret = await secretFrom(ctx.options);
+    if (secret !== undefined && ctx.args.secret !== undefined)
+      throw new EngineError("USAGE", "the secret is given twice");
+    const users = { [name]: { ...user, secret: secret ?? ctx.args.secret } };
     const secretKey = (await changeIdentities(ctx, { users }, "absent")).get(name);
     const keys = `AWS_ACCESS_KEY_ID=${name}\nAWS_SECRET_ACCESS_KEY=${secretKey}`;
     await ctx.answer({ accessKey: name, secretKey }, secretKey ? keys : `created ${name}`);
@@ -60,12 +68,12 @@ const userCreate = command({
 
 const userUpdate = command({
   name: "s3 user update",
-  summary: "Change a user's policies, groups or secret, or disable it",
-  details: `${REPLACES} Disabling a user also ends its service accounts, temporary keys and presigned URLs, until it is enabled again.`,
+  summary: "Change a user's policies, groups or secret",
+  details: REPLACES,
   args: nameArg("user"),
   options: [policyOption, groupOption, ...secretOptions, ...statusOptions],
   errors,
-  examples: ["cairn s3 user update alice --disable", "cairn s3 user update alice --group staff"],
+  examples: ["cairn s3 user update alice --group staff"],
   async run(ctx) {
     const { options } = ctx;
     const { name } = ctx.args;
@@ -79,6 +87,25 @@ const userUpdate = command({
     await ctx.answer({ name }, `updated ${name}`);
   },
 });
+
+const userSwitch = (verb: "disable" | "enable", summary: string, example: string): CommandSpec =>
+  command({
+    name: `s3 user ${verb}`,
+    summary,
+    args: nameArg("user"),
+    options: [],
+    errors,
+    examples: [example],
+    async run(ctx) {
+      const { name } = ctx.args;
+      await changeIdentities(
+        ctx,
+        { users: { [name]: { isDisabled: verb === "disable" } } },
+        "present",
+      );
+      await ctx.answer({ name }, `${verb}d ${name}`);
+    },
+  });
 
 function mustChange<T extends object>(change: T): T {
   if (Object.values(change).some((value) => value !== undefined)) return change;
@@ -111,16 +138,24 @@ const userList = command({
 const groupCreate = command({
   name: "s3 group create",
   summary: "Create a group, whose users get its policies",
-  details: "`cairn s3 user update NAME --group GROUP` puts a user into it.",
-  args: nameArg("group"),
+  details: "With users, the group may exist already, and they are added to it.",
+  args: [
+    ...nameArg("group"),
+    { name: "users", optional: true, many: true, description: "its users" },
+  ],
   options: [policyOption],
   errors,
+  hints,
   examples: ["cairn s3 group create staff --policy readonly"],
   async run(ctx) {
     const { name } = ctx.args;
     const groups = { [name]: { policies: namesIn(ctx.options.policy) } };
-    await changeIdentities(ctx, { groups }, "absent");
-    await ctx.answer({ name }, `created ${quoteIfUnsafe(name)}`);
+    const members = ctx.args.users;
+    await changeIdentities(ctx, { groups }, members.length === 0 ? "absent" : undefined);
+    const users = Object.fromEntries(members.map((user) => [user, { groups: [name] }]));
+    if (members.length > 0) await changeIdentities(ctx, { users }, "add");
+    const done = members.length === 0 ? "created" : `added ${namesText(members)} to`;
+    await ctx.answer({ name }, `${done} ${quoteIfUnsafe(name)}`);
   },
 });
 
@@ -166,12 +201,40 @@ const policySetter = (verb: "create" | "update", summary: string, example: strin
     args: [...nameArg("policy"), { name: "file", description: "the policy, or - for stdin" }],
     options: [],
     errors,
+    hints,
     examples: [example],
     async run(ctx) {
       const { name, file } = ctx.args;
       const policies = { [name]: await textOf(file) };
       await changeIdentities(ctx, { policies }, verb === "create" ? "absent" : "present");
       await ctx.answer({ name }, `${verb}d ${quoteIfUnsafe(name)}`);
+    },
+  });
+
+const policyMover = (verb: "attach" | "detach", summary: string, example: string): CommandSpec =>
+  command({
+    name: `s3 policy ${verb}`,
+    summary,
+    args: [{ name: "policies", many: true, description: "the policies' names" }],
+    options: [
+      { ...groupOption, name: "user", description: "a user" },
+      { ...groupOption, description: "a group" },
+    ],
+    errors,
+    examples: [example],
+    async run(ctx) {
+      const [{ policies }, { user, group }] = [ctx.args, ctx.options];
+      if (user.length + group.length === 0)
+        throw new EngineError("USAGE", "give --user or --group");
+      const [users, groups] = [user, group].map((names) =>
+        Object.fromEntries(names.map((name) => [name, { policies }])),
+      );
+      const changes = { users: users ?? {}, groups: groups ?? {} };
+      await changeIdentities(ctx, changes, verb === "attach" ? "add" : "remove");
+      await ctx.answer(
+        { policies, users: user, groups: group },
+        `${verb}ed ${namesText(policies)}`,
+      );
     },
   });
 
@@ -220,6 +283,7 @@ const deleter = (
     args: nameArg(what),
     options: [],
     errors: [...errors, "NEEDS_ANSWER"],
+    hints,
     examples: [example],
     async run(ctx) {
       const [{ name }, shown] = [ctx.args, quoteIfUnsafe(ctx.args.name)];
@@ -233,6 +297,12 @@ export const identityCommands: readonly CommandSpec[] = [
   userCreate,
   userList,
   userUpdate,
+  userSwitch(
+    "disable",
+    "End a user's keys, tokens and presigned URLs, until it is enabled",
+    "cairn s3 user disable alice",
+  ),
+  userSwitch("enable", "Let a disabled user work again", "cairn s3 user enable alice"),
   deleter(
     "user",
     "users",
@@ -250,6 +320,16 @@ export const identityCommands: readonly CommandSpec[] = [
   ),
   policyList,
   policyShow,
+  policyMover(
+    "attach",
+    "Give policies to users or groups",
+    "cairn s3 policy attach readonly --user alice",
+  ),
+  policyMover(
+    "detach",
+    "Take policies from users or groups",
+    "cairn s3 policy detach readonly --group staff",
+  ),
   policySetter(
     "update",
     "Replace a named policy, for all who have it",

@@ -5,7 +5,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { readText, type SizeLimit } from "../../engine/node/os/read-whole.ts";
-import type { Declaration } from "../../engine/s3/identity/declaration.ts";
+import type { Declaration, DeclarationMode } from "../../engine/s3/identity/declaration.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
 
@@ -22,6 +22,11 @@ export const IDENTITY_ERRORS = [
   "NOT_FOUND",
   "INPUT_TOO_LARGE",
 ] as const;
+
+export const IDENTITY_HINTS = {
+  S3_CONFLICT:
+    "`update` changes one that exists, and `list` shows who has a policy or is in a group",
+};
 
 export const secretOptions = [
   {
@@ -73,7 +78,7 @@ export async function secretFrom({
 export async function changeIdentities(
   ctx: Pick<Context, "cluster" | "timeoutMs">,
   changes: Declaration,
-  expects?: "absent" | "present",
+  expects?: DeclarationMode,
 ): Promise<Map<string, string>> {
   const cluster = await resolveCluster(ctx.cluster);
   const body = { changes, expects };

@@ -3,12 +3,17 @@
  */
 
 import { randomBytes } from "node:crypto";
+import { existsSync } from "node:fs";
 import type { accessKey } from "../../engine/admin/answers.ts";
 import type { ReceivedJson } from "../../engine/admin/shape.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/api/auth/keys.ts";
+import {
+  FORMER_ROOT_NAME,
+  KEY_RANDOM_BYTES,
+  makeCredentials,
+} from "../../engine/s3/api/auth/keys.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
@@ -49,6 +54,14 @@ const accountOptions = [
   },
 ] as const;
 
+function inlinePolicyIn(file: string): Promise<string> {
+  if (file === "-" || existsSync(file)) return textOf(file);
+  throw new EngineError(
+    "USAGE",
+    `--policy takes a file, and there is no ${quoteIfUnsafe(file)}; \`cairn s3 policy show NAME\` prints a named policy`,
+  );
+}
+
 async function accountFields({
   policy,
   expires,
@@ -56,7 +69,7 @@ async function accountFields({
   Record<"policy" | "expires", string | undefined>
 > {
   return {
-    policy: policy === undefined ? undefined : await textOf(policy),
+    policy: policy === undefined ? undefined : await inlinePolicyIn(policy),
     expires: expires === undefined ? undefined : new Date(Date.now() + expires).toISOString(),
   };
 }
@@ -157,12 +170,13 @@ export const keyCreate = command({
 export const keyUpdate = command({
   name: "s3 key update",
   summary: "Change the grants or the name of an access key, or a service account",
-  details: `The key keeps its secret, and the change holds on every node at once. The first use ${RAISES_FORMAT}`,
+  details: `The change holds on every node at once. Only a service account can get a new secret or be disabled; any other key is replaced by a new one. The first use ${RAISES_FORMAT}`,
   args: [{ name: "key", description: "the access key ID" }],
   options: [
     { ...grantOption, description: "what the key may do from now on, in place of all its grants" },
     { ...nameOption, description: "its new name; an empty one removes the name" },
     ...accountOptions,
+    ...secretOptions,
     ...statusOptions,
   ],
   errors: IDENTITY_ERRORS,
@@ -171,6 +185,7 @@ export const keyUpdate = command({
     const { grant, name } = ctx.options;
     const account = {
       ...(await accountFields(ctx.options)),
+      secret: await secretFrom(ctx.options),
       isDisabled: isDisabledBy(ctx.options),
     };
     if (Object.values(account).some((value) => value !== undefined)) {
@@ -190,15 +205,13 @@ export const keyUpdate = command({
   },
 });
 
-function stateOf({
-  isRevoked,
-  isRoot,
-  isUnreadable,
-  wasRoot,
-  identity,
-}: ReceivedJson<typeof accessKey>): string {
+function stateOf(
+  { isRevoked, isRoot, isUnreadable, wasRoot, identity }: ReceivedJson<typeof accessKey>,
+  isParentOff: boolean,
+): string {
   if (isRevoked) return "revoked";
   if (identity?.isDisabled) return "disabled";
+  if (isParentOff) return "parent-off";
   if ((identity?.expiresMs ?? Number.POSITIVE_INFINITY) <= Date.now()) return "expired";
   return isRoot ? "root" : isUnreadable ? "unreadable" : wasRoot ? "old-root" : "active";
 }
@@ -213,10 +226,19 @@ export const keyList = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     const { keys } = await requestCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
+    const off = new Set(
+      keys
+        .filter(({ identity, name }) => identity?.isDisabled ?? name === FORMER_ROOT_NAME)
+        .map(({ accessKey }) => accessKey),
+    );
     const hasUsers = keys.some(({ identity }) => identity !== undefined);
     const ofUsers = (...cells: string[]): string[] => (hasUsers ? cells : []);
     const rows = keys.map(({ identity, ...key }) => [
-      ...[key.accessKey, stateOf({ ...key, identity }), grantsText(key)],
+      ...[
+        key.accessKey,
+        stateOf({ ...key, identity }, off.has(identity?.parent ?? "")),
+        grantsText(key),
+      ],
       ...ofUsers(
         identity?.parent ?? "",
         identity?.inlinePolicy ? "(inline)" : namesText(identity?.policies ?? []),

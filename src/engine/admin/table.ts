@@ -328,7 +328,10 @@ export const ROUTES = {
   },
   "POST /s3/identities": {
     ...S3_POST,
-    body: { changes: uncheckedObject<object>(), expects: optional(oneOf("absent", "present")) },
+    body: {
+      changes: uncheckedObject<object>(),
+      expects: optional(oneOf("absent", "present", "add", "remove")),
+    },
     answer: { secrets: byName(text) },
   },
   "POST /s3/update-key": {

@@ -62,6 +62,14 @@ export const identityMutants: readonly Mutant[] = [
     "false",
   ]),
   directory("takes-a-key", "no name is taken", ["if («isAlone» || accessKey", "false"]),
+  directory("account-of-a-stranger", "conflicts is left out", [
+    "Object.hasOwn(users, parent)",
+    "false",
+  ]),
+  adminApi("user-promotes-itself", "may change its own secret", [
+    "if («policies !== undefined») admin.require",
+    "false",
+  ]),
   directory("written-too-early", "before format 6", [
     'if («command.kind === "identities"») return',
     "false",

@@ -86,6 +86,19 @@ test("a user makes service accounts only for itself, and a narrowed key makes no
   expect(await bench.code({ accessKey: "own", secretKey: "own-secret" })).toBe("AccessDenied");
 });
 
+test("a user may change its own secret, but neither another's nor its policies", async () => {
+  const bench = new Bench();
+  const [alice] = [await bench.user("alice"), await bench.user("bob")];
+  const set = (name: string, more = {}) =>
+    bench.code(alice, `PUT ${API}/add-user?accessKey=${name}`, {
+      body: sealed(alice.secretKey, { secretKey: "a-new-secret", status: "enabled", ...more }),
+    });
+  expect(await set("bob")).toBe("AccessDenied");
+  expect(await set("alice", { policy: "consoleAdmin" })).toBe("AccessDenied");
+  expect(await set("alice")).toBe("ok");
+  expect(await bench.code(alice)).toBe("SignatureDoesNotMatch");
+});
+
 test("a bucket named minio keeps its objects, and swallows no command of mc", async () => {
   const bench = new Bench();
   await bench.code(bench.root, "PUT /minio");

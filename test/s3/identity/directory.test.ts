@@ -6,8 +6,8 @@ import { sleep } from "../../../src/engine/host/host.ts";
 import { toPromise } from "../../../src/engine/host/task.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
-import { readDirectory } from "../../../src/engine/s3/identity/edit.ts";
-import { parseIdentities } from "../../../src/engine/s3/identity/settings.ts";
+import { editIdentities, readDirectory } from "../../../src/engine/s3/identity/edit.ts";
+import { applySettings, parseIdentities } from "../../../src/engine/s3/identity/settings.ts";
 import { Master } from "../master.ts";
 import { Bench, keysOf, policy, statement } from "./bench.ts";
 
@@ -130,20 +130,67 @@ test("the rows of deleted keys and of their service accounts go away", async () 
   expect((await read(bench)).keys.size).toBe(0);
 });
 
-test("settings set the fields that they name, write nothing twice, and enable no disabled user", async () => {
+const start = (bench: Bench, text: string) =>
+  toPromise(
+    editIdentities(bench.editor, "", (directory) =>
+      applySettings(directory, parseIdentities(text, bench.root.accessKey)),
+    ),
+  );
+
+test("settings make their entries what they say, write nothing twice, and enable no disabled user", async () => {
   const bench = new Bench();
-  const text = `users:\n  app: {secret: app-secret-key, policies: [readonly]}\n`;
-  const start = () => bench.declare(parseIdentities(text, undefined), "settings");
-  await start();
+  const text = "users: {app: {secret: app-secret-key, policies: [readonly]}}";
+  await start(bench, text);
   const { revision } = await read(bench);
-  await start();
+  expect(await start(bench, text)).toEqual({ conflicts: [], changed: [] });
   expect((await read(bench)).revision).toBe(revision);
-  await bench.declare({ users: { app: { policies: ["readwrite"] } } });
-  await start();
+  await bench.declare({
+    groups: { staff: { policies: ["readwrite"] } },
+    users: { app: { groups: ["staff"] } },
+  });
+  expect((await start(bench, text)).changed).toEqual(["app"]);
   expect(await bench.allows(keysOf("app"), "GET /docs/k", "DELETE /docs/k")).toEqual([true, false]);
   await bench.declare({ users: { app: { isDisabled: true } } });
-  await start();
+  await start(bench, text);
   expect(await bench.code(keysOf("app"))).toBe("InvalidAccessKeyId");
+});
+
+test("an entry of the settings that conflicts is left out with what depends on it, and the others apply", async () => {
+  const bench = new Bench();
+  const eve = await bench.user("eve", statement("Allow", "s3:*"));
+  await bench.account("moved", bench.standalone("app", ["*:rwlda"]).accessKey);
+  await bench.declare({ groups: { staff: {} }, users: { bob: { groups: ["staff"] } } });
+  const { conflicts } = await start(
+    bench,
+    `groups: {staff: null}
+users: {eve: null, app: {secret: a-long-secret}, ann: {secret: a-long-secret}}
+serviceAccounts:
+  job: {parent: app, secret: job-secret-key}
+  moved: {parent: ann, secret: moved-secret-key}`,
+  );
+  expect(conflicts.map((text) => text.split(":")[0])).toEqual([
+    "users.app",
+    "serviceAccounts.job",
+    "groups.staff",
+  ]);
+  for (const keys of [eve, keysOf("job")])
+    expect(await bench.code(keys)).toBe("InvalidAccessKeyId");
+  expect(await bench.code(keysOf("moved"))).toBe("AccessDenied");
+});
+
+test("policies are added to and removed from those that a user has, and a new one takes no built-in name", async () => {
+  const bench = new Bench();
+  await bench.user("alice");
+  const change = (name: string, mode: string) =>
+    refusalOf(bench.declare({ users: { alice: { policies: [name] } } }, mode));
+  expect([await change("readonly", "add"), await change("alice", "remove")]).toEqual([
+    "accepted",
+    "accepted",
+  ]);
+  expect(await change("raedonly", "remove")).toStartWith("NOT_FOUND");
+  expect((await read(bench)).user("alice").identity.policies).toEqual(["readonly"]);
+  const replaced = bench.declare({ policies: { readonly: policy() } }, "absent");
+  expect(await refusalOf(replaced)).toBe("S3_CONFLICT: readonly exists already");
 });
 
 test("a mistake in the settings is found before the start, and its error shows no secret", () => {

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { toPromise } from "../../host/task.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
 import { pendingStep } from "../../operations/missing.ts";
-import { findStalePresets, type StalePresetReport } from "../../s3/admin/leftovers.ts";
+import { findStalePresets, leftOut, type StalePresetReport } from "../../s3/admin/leftovers.ts";
 import { applyPresets, type Presets } from "../../s3/admin/presets.ts";
 import type { S3Admin } from "../../s3/admin/routes.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -27,6 +27,7 @@ export class PresetApplier {
   private readonly closed = new AbortController();
   /** The reason why the presets are not applied yet, or null once the node no longer waits for them. */
   private obstacle: string | null;
+  private conflicts: readonly string[] = [];
 
   constructor(presets: Presets | undefined, events: EventLog) {
     this.presets = presets;
@@ -59,7 +60,7 @@ export class PresetApplier {
           // Report access left by earlier settings, even if the current ones cannot be applied.
           if (this.obstacle === null) await report();
           if (presets !== undefined)
-            await toPromise(
+            this.conflicts = await toPromise(
               applyPresets(admin, presets, (level, text, fields) => events[level](text, fields)),
             );
           await report();
@@ -74,8 +75,9 @@ export class PresetApplier {
     }
   }
 
-  access(admin: S3Admin): Promise<StalePresetReport> {
-    return toPromise(findStalePresets(admin.table.deps, this.presets));
+  async access(admin: S3Admin): Promise<StalePresetReport> {
+    const report = await toPromise(findStalePresets(admin.table.deps, this.presets));
+    return { ...report, leftovers: [...leftOut(this.conflicts), ...report.leftovers] };
   }
 
   close(): void {

@@ -25,6 +25,14 @@ export type StalePresetReport = {
   readonly named: readonly string[];
 };
 
+/** Reports the identities of the settings that a start could not apply. */
+export const leftOut = (conflicts: readonly string[]): StalePreset[] =>
+  conflicts.slice(0, LEFTOVERS_MAX).map((conflict) => ({
+    id: `conflict ${conflict}`,
+    problem: `the last start left out an entry of the settings: ${conflict}`,
+    fix: "change the entry or what it conflicts with, and restart the node",
+  }));
+
 /** Finds keys and bucket rules left by earlier settings. It reads the local metadata, so it needs no quorum. */
 export function* findStalePresets(
   deps: S3Deps,

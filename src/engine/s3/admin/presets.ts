@@ -8,6 +8,7 @@ import { hasAccessBlock } from "../api/access/settings.ts";
 import { newAuditKey } from "../api/audit/keys.ts";
 import {
   ALL_RIGHTS,
+  FORMER_ROOT_NAME,
   KEY_RANDOM_BYTES,
   PRESET_KEY_NAME,
   type S3Credentials,
@@ -18,8 +19,9 @@ import { isBucketName } from "../api/request.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
 import { auditOf } from "../audit/trail.ts";
 import { readBarrier } from "../chunks/deps.ts";
-import { applyDeclaration, type Declaration } from "../identity/declaration.ts";
+import type { Declaration } from "../identity/declaration.ts";
 import { editIdentities } from "../identity/edit.ts";
+import { applySettings } from "../identity/settings.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { finalizedS3Format, PRESET_FORMAT, s3FormatOf } from "../metadata/format.ts";
 import type { S3Rows } from "../metadata/rows.ts";
@@ -32,7 +34,6 @@ import type { S3Admin } from "./routes.ts";
 export const ACCESS_TRAITS = ["public", "cors"] as const;
 const TRAITS = [...ACCESS_TRAITS, "versioned", "audited"] as const;
 const BUCKETS_MAX = 1_000;
-const FORMER_ROOT_NAME = "former-root-user";
 const KEY_NAME_FORMAT = 4;
 
 type Opening = (typeof ACCESS_TRAITS)[number];
@@ -76,12 +77,15 @@ export function parseBuckets(text: string): PresetBucket[] {
   });
 }
 
-/** Creates the configured key and buckets. Throws an EngineError if work remains, and may then be run again. */
+/**
+ * Creates the configured key, buckets and identities, and returns why some identities were left out.
+ * Throws an EngineError if work remains, and may then be run again.
+ */
 export function* applyPresets(
   admin: S3Admin,
   { key, buckets, identities, server }: Presets,
   notify: ReportChange,
-): Task {
+): Task<readonly string[]> {
   yield* readBarrier(admin.table.deps);
   if (key !== null && server !== undefined) {
     yield* applyFolders(admin, server.folders, notify);
@@ -91,12 +95,14 @@ export function* applyPresets(
     yield* nameKey(admin, key.accessKey);
   }
   for (const bucket of buckets) yield* applyBucket(admin, bucket, notify);
-  if (identities === undefined) return;
-  const changed = yield* editIdentities(editorOf(admin), "", (directory) => {
-    applyDeclaration(directory, identities, "settings");
-    return directory.writes().length;
-  });
-  if (changed > 0) notify("info", "users, groups and policies of the settings applied", {});
+  if (identities === undefined) return [];
+  const { conflicts, changed } = yield* editIdentities(editorOf(admin), "", (directory) =>
+    applySettings(directory, identities),
+  );
+  for (const accessKey of changed)
+    notify("warn", "access key was changed to what the settings say", { accessKey });
+  for (const reason of conflicts) notify("warn", "entry of the settings is left out", { reason });
+  return conflicts;
 }
 
 function* commit(admin: S3Admin, command: S3Command): Task {
@@ -163,7 +169,9 @@ function* applyRootUser(admin: S3Admin, root: S3Credentials, notify: ReportChang
     const secretKey = admin.view.random(KEY_RANDOM_BYTES).toHex();
     yield* applyKey(admin, { accessKey, secretKey }, () => {});
     yield* commit(admin, { ...update, grants: [], name: FORMER_ROOT_NAME });
-    notify("warn", "the former root user no longer works", { accessKey });
+    notify("warn", "the former root user no longer works, nor do its service accounts", {
+      accessKey,
+    });
   }
 }
 

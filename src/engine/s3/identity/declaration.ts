@@ -3,7 +3,8 @@
  * (docs/reference/identities.md). A node's settings have one, and `cairn s3` sends one for each change.
  */
 import { EngineError } from "../../base/errors.ts";
-import { KEY_RANDOM_BYTES, makeCredentials, PRESET_KEY_NAME } from "../api/auth/keys.ts";
+import { BUILT_IN_POLICIES } from "../api/access/named-policy.ts";
+import { KEY_RANDOM_BYTES, makeCredentials } from "../api/auth/keys.ts";
 import {
   type AccountChange,
   type Directory,
@@ -27,8 +28,11 @@ export type Declaration = {
   readonly users?: Section<UserChange>;
   readonly serviceAccounts?: Section<Account>;
 };
-/** Whether the entries must be new or must exist. With `settings`, each key has its secret and is labelled. */
-export type DeclarationMode = "absent" | "present" | "settings" | undefined;
+/**
+ * Whether the entries must be new or must exist. With `add` and `remove` they must exist, and their
+ * lists are added to or removed from those that they have.
+ */
+export type DeclarationMode = "absent" | "present" | "add" | "remove" | undefined;
 
 type FieldType = readonly [what: string, fits: (value: unknown) => boolean];
 const isObject = (value: unknown): value is Record<string, unknown> =>
@@ -110,24 +114,31 @@ export function applyDeclaration(
     set: (name: string, entry: T) => void,
   ): string[] {
     return Object.entries(section).flatMap(([name, entry]) => {
-      if (mode === "present") mustExist(name);
+      if (mode !== undefined && mode !== "absent") mustExist(name);
       if (mode === "absent" && exists(name))
         throw new IdentityError("name taken", `${name} exists already`);
-      if (entry === null) return exists(name) || mode === "present" ? name : [];
+      if (entry === null) return exists(name) ? name : [];
       set(name, entry);
       return [];
     });
   }
   const completed = <T extends UserChange>(name: string, entry: T): T => {
-    if (mode === "settings") return { ...entry, name: entry.name ?? PRESET_KEY_NAME };
     if (entry.secret !== undefined || directory.find(name) !== null) return entry;
     const { secretKey } = makeCredentials(directory.random(KEY_RANDOM_BYTES));
     secrets.push([name, secretKey]);
     return { ...entry, secret: secretKey };
   };
+  const merged = (old: readonly string[] = [], given?: readonly string[]): typeof given => {
+    if (mode === "add") return [...old, ...(given ?? [])];
+    const absent = given?.find((name) => !old.includes(name));
+    // A name that is misspelt must not look like a right that was taken away.
+    if (mode === "remove" && absent !== undefined)
+      throw new EngineError("NOT_FOUND", `${JSON.stringify(absent)} is not attached`);
+    return mode === "remove" ? old.filter((name) => !given?.includes(name)) : given;
+  };
   const oldPolicies = each(
     policies,
-    (name) => directory.policies.get(name),
+    (name) => directory.policies.get(name) ?? BUILT_IN_POLICIES.has(name),
     (name) => directory.policyText(name),
     (name, policy) => directory.setPolicy(name, policyTextOf(policy)),
   );
@@ -135,13 +146,22 @@ export function applyDeclaration(
     groups,
     (name) => directory.groups.get(name),
     (name) => directory.group(name),
-    (name, group) => directory.setGroup(name, group),
+    (name, group) =>
+      directory.setGroup(name, {
+        ...group,
+        policies: merged(directory.groups.get(name)?.policies, group.policies),
+      }),
   );
   const oldUsers = each(
     users,
     (name) => directory.find(name)?.identity.parent === null,
     (name) => directory.user(name),
-    (name, user) => directory.setUser(name, completed(name, user)),
+    (name, user) => {
+      const old = directory.find(name)?.identity;
+      const policies = merged(old?.policies, user.policies);
+      const groups = merged(old?.groups, user.groups);
+      directory.setUser(name, { ...completed(name, user), policies, groups });
+    },
   );
   const oldAccounts = each(
     serviceAccounts,

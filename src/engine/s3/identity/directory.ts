@@ -150,8 +150,11 @@ export class Directory {
 
   account(name: string): IdentityRow {
     const row = this.find(name);
-    if (!row?.identity.parent) throw missing("service account", name);
-    return row;
+    if (row?.identity.parent) return row;
+    if (row === null && this.keys.get(name)?.identity !== null)
+      throw missing("service account", name);
+    const kind = row === null ? "a key that stands alone" : "a user";
+    throw new IdentityError("no service account", `${name} is ${kind}, and no service account`);
   }
 
   group(name: string): GroupRow {
@@ -196,8 +199,8 @@ export class Directory {
     const [text, old] = [checkedPolicy(given), this.policies.get(name)];
     if (old?.text === text) return;
     const createdMs = old?.createdMs ?? this.nowMs;
+    if (old === null) checkCount("named policies", this.policies.size + 1, POLICY_COUNT_MAX);
     this.policies.set(name, { text, createdMs, updatedMs: this.nowMs });
-    checkCount("named policies", this.policies.size, POLICY_COUNT_MAX);
   }
 
   /** Deletes a policy that nobody has, since the loss of its Deny would widen their rights. */
@@ -215,8 +218,8 @@ export class Directory {
     checkName("group", name);
     const old = this.groups.get(name) ?? NEW_IDENTITY;
     const policies = this.attached(change.policies ?? old.policies);
+    if (old === NEW_IDENTITY) checkCount("groups", this.groups.size + 1, GROUP_COUNT_MAX);
     this.groups.set(name, { policies, isDisabled: change.isDisabled ?? old.isDisabled });
-    checkCount("groups", this.groups.size, GROUP_COUNT_MAX);
   }
 
   deleteGroup(name: string): void {
@@ -300,9 +303,9 @@ export class Directory {
     const identity = { ...given, isDisabled: change.isDisabled ?? given.isDisabled };
     const sealed = this.sealedSecret(accessKey, change.secret, old?.sealed);
     const { grants = [], createdMs = this.nowMs } = old ?? {};
+    if (old === null && this.keys.size >= IDENTITY_COUNT_MAX)
+      checkCount("users and service accounts", this.all().length + 1, IDENTITY_COUNT_MAX);
     this.keys.set(accessKey, { sealed, grants, createdMs, isRevoked: false, name, identity });
-    if (old === null && this.keys.size > IDENTITY_COUNT_MAX)
-      checkCount("users and service accounts", this.all().length, IDENTITY_COUNT_MAX);
   }
 
   private sealedSecret(accessKey: string, secretKey?: string, old?: Uint8Array): Uint8Array {

@@ -1,14 +1,74 @@
 /**
  * The identities that a node's settings declare. They are tried on an empty directory at the start,
- * so that a mistake stops the node at once and changes nothing.
+ * so that a mistake stops the node at once. An entry that conflicts with what the cluster has is left
+ * out and reported, and holds up neither the other entries nor the node.
  */
 import { EngineError } from "../../base/errors.ts";
-import { Keyring } from "../api/auth/keys.ts";
+import { Keyring, PRESET_KEY_NAME } from "../api/auth/keys.ts";
 import { NO_VALUE } from "../metadata/rows.ts";
 import { applyDeclaration, type Declaration, declarationIn } from "./declaration.ts";
-import { Directory } from "./directory.ts";
+import { type AccountChange, Directory } from "./directory.ts";
 
 const zeros = (length: number): Uint8Array => new Uint8Array(length);
+
+export type AppliedSettings = {
+  /** Why entries were left out, each with the entry's path. */
+  readonly conflicts: readonly string[];
+  /** The users and service accounts that existed, and now have another secret or other rights. */
+  readonly changed: readonly string[];
+};
+
+/** What an entry has if it does not say. Only being disabled is left as it is. */
+const DEFAULTS = {
+  policies: {},
+  groups: { policies: [] },
+  users: { policies: [], groups: [], name: PRESET_KEY_NAME },
+  serviceAccounts: { policy: null, expires: null, name: PRESET_KEY_NAME },
+} as const;
+const SECTIONS = Object.keys(DEFAULTS) as (keyof typeof DEFAULTS)[];
+
+/** Makes each entry what the settings say, one at a time. */
+export function applySettings(directory: Directory, declaration: Declaration): AppliedSettings {
+  const entriesOf = (section: keyof Declaration) =>
+    Object.entries(declaration[section] ?? {}).map(([name, entry]) => ({ section, name, entry }));
+  const steps = [
+    ...SECTIONS.flatMap(entriesOf).filter(({ entry }) => entry !== null),
+    ...SECTIONS.toReversed()
+      .flatMap(entriesOf)
+      .filter(({ entry }) => entry === null),
+  ];
+  const [conflicts, changed]: [string[], string[]] = [[], []];
+  for (const { section, name, entry } of steps)
+    try {
+      const isKey = section === "users" || section === "serviceAccounts";
+      const before = isKey ? directory.find(name) : null;
+      const fields: AccountChange | null = typeof entry === "object" ? entry : null;
+      if (isKey && fields !== null && fields.secret === undefined)
+        throw new EngineError("USAGE", "it needs a secret");
+      if (section === "serviceAccounts" && fields !== null)
+        prepareAccount(directory, declaration, name, fields.parent);
+      const whole = fields === null ? entry : { ...DEFAULTS[section], ...fields };
+      applyDeclaration(directory, { [section]: { [name]: whole } }, undefined);
+      if (before !== null && !Bun.deepEquals(before, directory.find(name))) changed.push(name);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      conflicts.push(`${section}.${name}: ${error.message}`);
+    }
+  return { conflicts, changed };
+}
+
+/** Deletes a service account that is to have another parent, so that it is made anew. */
+function prepareAccount(
+  directory: Directory,
+  { users = {} }: Declaration,
+  name: string,
+  parent = "",
+): void {
+  // If that user was left out, the name is another key's, which may have more rights.
+  if (Object.hasOwn(users, parent)) directory.user(parent);
+  const old = directory.find(name)?.identity.parent;
+  if (old && old !== parent) directory.deleteKey(name);
+}
 
 function parseYaml(text: string): unknown {
   try {
@@ -26,7 +86,8 @@ export function parseIdentities(text: string, ownKey: string | undefined): Decla
     const directory = new Directory(0, 0, new Keyring(zeros(32)), zeros);
     const row = { sealed: NO_VALUE, grants: [], createdMs: 0, isRevoked: false };
     if (ownKey !== undefined) directory.keys.set(ownKey, { ...row, name: null, identity: null });
-    applyDeclaration(directory, declaration, "settings");
+    const [fault] = applySettings(directory, declaration).conflicts;
+    if (fault !== undefined) throw new EngineError("USAGE", fault);
     return declaration;
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;

@@ -55,6 +55,7 @@ export const isAccessKey = (text: string): boolean =>
 export const ALL_RIGHTS = "*:rwldakb";
 /** The name by which the cluster remembers that a key came from settings. */
 export const PRESET_KEY_NAME = "from-settings";
+export const FORMER_ROOT_NAME = "former-root-user";
 /** The region that is reported to clients. Signatures are accepted for any region. */
 export const REGION = "us-east-1";
 export const KEY_RANDOM_BYTES = 42;

@@ -2,9 +2,11 @@
  * The operations of MinIO's admin API on service accounts, which newer versions of mc call access keys.
  */
 import { type Directory, IdentityError, type IdentityRow } from "../../identity/directory.ts";
+import { accountEffect } from "../access/key-rights.ts";
 import { policiesOf } from "../auth/find-key.ts";
 import { KEY_RANDOM_BYTES, makeCredentials } from "../auth/keys.ts";
 import { isoTime } from "../body/xml.ts";
+import { S3Error } from "../errors.ts";
 import {
   type AdminCall,
   type AdminOperation,
@@ -122,7 +124,9 @@ async function listAccounts(admin: AdminCall): Promise<object> {
 async function listAccountsByUser(admin: AdminCall): Promise<object> {
   const { query } = admin.call;
   const [named, isForAll] = [admin.parameters("users"), query.get("all") === "true"];
-  if (isForAll) admin.require("admin:ListUsers");
+  // After exactly this message, mc asks again for the caller's own keys.
+  if (isForAll && accountEffect(admin.call, "admin:ListUsers") !== "allow")
+    throw new S3Error("AccessDenied", "Access Denied.");
   const given = named.length > 0 ? named : [admin.holder];
   for (const user of isForAll ? [""] : given) admin.require("admin:ListServiceAccounts", user);
   const directory = await admin.read();

@@ -28,8 +28,8 @@ function otherUser(admin: AdminCall): string {
 }
 
 async function addUser(admin: AdminCall): Promise<void> {
-  admin.require("admin:CreateUser");
   const name = admin.parameter("accessKey");
+  admin.require("admin:CreateUser", name);
   const fields = await admin.sealedFields();
   const policies = fields.text("policy")?.split(",");
   if (policies !== undefined) admin.require("admin:AttachUserOrGroupPolicy");
