@@ -22,11 +22,14 @@ export const identityMutants: readonly Mutant[] = [
   ]),
   rights("namesake-revives", ENDS, ["(parent?.identity?.generation ?? 0) !== generation", "false"]),
   rights("leader-ignores-parent", ENDS, ["parent?.identity?.isDisabled === true", "false"]),
-  rights("policies-cached-for-good", NO_MORE, [
-    "known?.revision === revision",
-    "known !== undefined",
+  rights("policies-cached-for-good", "a Deny wins", [
+    "[«identityKeys.revision()», ...[...owners]",
+    'identityKeys.group("")',
   ]),
-  rights("grants-cached-for-good", "follows the grants", ["known.sources[1] === parent", "true"]),
+  rights("grants-cached-for-good", "follows the grants", [
+    "new Set([«derivation.parent», own",
+    "accessKey",
+  ]),
   rights("inline-ignored", NO_MORE, ["if («inline !== null» && this.effectOf", "false"]),
   rights("inline-ignored-for-account", "follows the grants", ["identity.inline !== null", "false"]),
   rights("bucket-allows-account", NO_MORE, [

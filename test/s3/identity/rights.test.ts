@@ -64,6 +64,10 @@ test("a derived key follows the grants of a parent that stands alone", async () 
     expect(await bench.allows(keys, READ, DELETE_ONE)).toEqual([true, false]);
   bench.master.run({ kind: "revoke-key", accessKey: "app" });
   for (const keys of derived) expect(await bench.code(keys)).toBe("InvalidAccessKeyId");
+  const job = await bench.account("of-root", bench.root.accessKey);
+  expect(await bench.code(job)).toBe("NoSuchKey");
+  bench.master.run({ kind: "revoke-key", accessKey: "of-root" });
+  expect(await bench.code(job)).toBe("InvalidAccessKeyId");
   const narrowed = await bench.assume(bench.root, READS);
   const lines = [READ, "PUT /new", "PUT /docs?policy", "GET /minio/admin/v3/groups"];
   expect(await bench.allows(narrowed, ...lines)).toEqual([true, false, false, false]);

@@ -101,7 +101,6 @@ export function* applyPresets(
   );
   for (const accessKey of changed)
     notify("warn", "access key was changed to what the settings say", { accessKey });
-  for (const reason of conflicts) notify("warn", "entry of the settings is left out", { reason });
   return conflicts;
 }
 

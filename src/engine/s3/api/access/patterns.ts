@@ -47,6 +47,9 @@ function bitsOf(address: string): string | null {
   return (head.padEnd(128 - tail.length, "0") + tail).replace(/^0{80}1{16}/, "");
 }
 
+/** The address that was tested last. Parsing one costs more than the rest of a policy. */
+let lastClient = { address: "", bits: bitsOf("") };
+
 export type AddressRange = { readonly prefixLength: number; readonly includes: Matcher };
 
 /** Parses `10.0.0.0/8`, `2001:db8::/32` or a single address. Returns null for anything else. */
@@ -59,7 +62,9 @@ export function addressRange(text: string): AddressRange | null {
   return {
     prefixLength,
     includes(other) {
-      const given = bitsOf(other.replace(/%.*/, ""));
+      if (other !== lastClient.address)
+        lastClient = { address: other, bits: bitsOf(other.replace(/%.*/, "")) };
+      const given = lastClient.bits;
       return given?.length === bits.length && given.startsWith(prefix);
     },
   };

@@ -1,14 +1,8 @@
 /**
- * Finds the key that a request names, with the rights that it has now. Every request reads the key's
- * row and its parent's, so that a change holds on each node as soon as it is committed.
+ * Finds the key that a request names, with the rights that it has now. Every request looks whether
+ * the rows behind them have changed, so that a change holds on each node as soon as it is committed.
  */
-import {
-  groupRow,
-  identityKeys,
-  identityRevisionOf,
-  isParentGone,
-  policyRow,
-} from "../../metadata/identities.ts";
+import { groupRow, identityKeys, isParentGone, policyRow } from "../../metadata/identities.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { type Identity, keyRow, rowKeys } from "../../metadata/schema.ts";
 import { BUILT_IN_POLICIES, parseNamedPolicy } from "../access/named-policy.ts";
@@ -29,11 +23,9 @@ type Derivation = Pick<KeyIdentity, "kind" | "expiresMs" | "token"> & {
   secretOf(parent: AccessKey): string;
 };
 type Cached = {
-  readonly derivation: Derivation;
-  /** The keyring's entries for the key and its parent. It replaces one when its secret or grants change. */
-  readonly sources: readonly (AccessKey | null)[];
-  readonly revision: number;
   readonly key: AccessKey;
+  /** The rows that the key was made from, each with the version that had last written it. */
+  readonly sources: readonly (readonly [rowKey: Uint8Array, version: number | null])[];
 };
 
 const caches = new WeakMap<Keyring, { entries: Map<string, Cached>; length: number }>();
@@ -45,36 +37,40 @@ export function findKey(
   accessKey: string,
   token: string | undefined,
 ): AccessKey | null {
+  const name = `${accessKey}/${token ?? ""}`;
+  const cache = caches.get(keyring);
+  const known = cache?.entries.get(name);
+  if (known?.sources.every(([rowKey, version]) => rows.writtenAt(rowKey) === version))
+    return known.key;
   const row = token ? null : rows.get(rowKeys.accessKey(accessKey), keyRow);
   const own = token ? null : keyring.find(rows, accessKey, row);
   if (!token && (own === null || !row?.identity)) return own;
   if (row?.identity?.isDisabled === true) return null;
-  const cache = caches.get(keyring) ?? { entries: new Map<string, Cached>(), length: 0 };
-  const name = token ? `${accessKey} ${token}` : accessKey;
-  const known = cache.entries.get(name);
   const derivation =
     own && row?.identity
       ? storedDerivation(own, row.identity)
-      : (known?.derivation ?? sessionDerivation(keyring, accessKey, token ?? ""));
-  const isUser = derivation.kind === "user";
-  const parentRow = isUser ? row : rows.get(rowKeys.accessKey(derivation.parent), keyRow);
-  const parent = isUser ? own : keyring.find(rows, derivation.parent, parentRow);
+      : sessionDerivation(keyring, accessKey, token ?? "");
+  const parentRow = rows.get(rowKeys.accessKey(derivation.parent), keyRow);
+  const parent = keyring.find(rows, derivation.parent, parentRow);
   const user = parentRow?.identity ?? null;
   if (parent === null || user?.isDisabled || isParentGone(parentRow, derivation.generation))
     return null;
-  const revision = identityRevisionOf(rows);
-  if (known?.revision === revision && known.sources[0] === own && known.sources[1] === parent)
-    return known.key;
   const { groups, texts } = policiesOf(rows, user);
-  const secretKey = derivation.secretOf(parent);
   const identity = identityOf(derivation, groups, texts);
-  const key = { accessKey, secretKey, grants: parent.grants, identity };
+  const key = {
+    accessKey,
+    secretKey: derivation.secretOf(parent),
+    grants: parent.grants,
+    identity,
+  };
+  const owners = new Set([derivation.parent, own?.accessKey ?? derivation.parent]);
+  const sources = [identityKeys.revision(), ...[...owners].map(rowKeys.accessKey)].map(
+    (rowKey) => [rowKey, rows.writtenAt(rowKey)] as const,
+  );
   const length = [name, derivation.policy ?? "", ...texts].join("").length + ENTRY_LENGTH;
-  if (cache.length + length > CACHED_LENGTH_MAX)
-    Object.assign(cache, { entries: new Map(), length: 0 });
-  cache.length += length;
-  cache.entries.set(name, { derivation, sources: [own, parent], revision, key });
-  caches.set(keyring, cache);
+  const hasRoom = cache !== undefined && cache.length + length <= CACHED_LENGTH_MAX;
+  const { entries, length: before } = hasRoom ? cache : { entries: new Map(), length: 0 };
+  caches.set(keyring, { entries: entries.set(name, { key, sources }), length: before + length });
   return key;
 }
 
