@@ -196,6 +196,8 @@ test("a restored node is found, unless the drive has another use or the restore 
   expect(await words()).toContain(`--dir=${bench.data}`);
   writeFileSync(join(bench.data, "a/config.toml"), "");
   expect(await words()).toContain(`--dir=${bench.data}/a`);
+  const byVariable = await translated({ MINIO_VOLUMES: bench.data }, {}, []);
+  expect(byVariable.words).toContain(`--dir=${bench.data}/a`);
   for (const name of ["config.toml", "cluster.json", "unfinished-restore"]) {
     writeFileSync(join(bench.data, name), "");
     expect(await words()).toContain(`--dir=${bench.data}`);

@@ -1,4 +1,5 @@
 /** What is open ends with its credential. These are the parts without a node, in which bugs can be planted. */
+
 import { expect, test } from "bun:test";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -11,6 +12,7 @@ import { trustClients } from "../../src/engine/node/http/tls-sessions.ts";
 import { S3Call } from "../../src/engine/s3/api/call.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
+import { Bench } from "../s3/identity/bench.ts";
 
 const AT = { host: "127.0.0.1", port: 0 };
 const REQUEST = "GET / HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer old\r\n\r\n";
@@ -73,15 +75,14 @@ test.skipIf(Bun.which("openssl") === null)(
 );
 
 test("an S3 write commits only while its key exists", () => {
-  const checkWith = (found: object | null) => (): void =>
-    S3Call.prototype.checkMayCommit.call({
-      request: { isGone: () => false },
-      caller: { key: { accessKey: "app" } },
-      services: {
-        table: { deps: { read: (work: () => unknown) => work() } },
-        keyring: { find: () => found },
-      },
-    });
-  expect(checkWith({})).not.toThrow();
-  expect(checkWith(null)).toThrow(expect.objectContaining({ code: "InvalidAccessKeyId" }));
+  const bench = new Bench();
+  const { accessKey } = bench.standalone("app", ["docs:w"]);
+  const target = { path: "/", query: new Map(), bucket: "docs", key: "k" };
+  const call = new S3Call(bench.editor, { isGone: () => false }, target);
+  call.caller = { key: bench.keyring.find(bench.master.rows, accessKey) };
+  expect(() => call.checkMayCommit()).not.toThrow();
+  bench.master.run({ kind: "revoke-key", accessKey });
+  expect(() => call.checkMayCommit()).toThrow(
+    expect.objectContaining({ code: "InvalidAccessKeyId" }),
+  );
 });

@@ -120,9 +120,7 @@ spec:
             # These settings go with an empty variable. Tokens and TLS go through CAIRN_CONFIG.
             {{ include "cairn.setting" (list "CAIRN_S3_ACCESS_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/access-key") }}
             {{ include "cairn.setting" (list "CAIRN_S3_SECRET_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/secret-key") }}
-            {{- if .Values.s3.identitiesSecretName }}
-            - { name: CAIRN_S3_IDENTITIES_FILE, value: /etc/cairn-identities/identities.yaml }
-            {{- end }}
+            {{ include "cairn.setting" (list "CAIRN_S3_IDENTITIES_FILE" .Values.s3.identitiesSecretName "/etc/cairn-identities/identities.yaml") }}
             {{ include "cairn.setting" (list "CAIRN_CONSOLE" .Values.console.enabled "1") }}
             - { name: CAIRN_S3_BUCKETS, value: {{ join "," .Values.s3.buckets | quote }} }
             - { name: CAIRN_DATA_DIRS, value: {{ join "," $dataDirs | quote }} }
