@@ -159,6 +159,10 @@ test("a variable names the drive, unless the command line's already holds a node
     words: expect.arrayContaining([`--dir=${bench.data}`]),
     warnings: [`MINIO_VOLUMES has no effect, since ${bench.data} already holds a node`],
   });
+  expect(await translated({ MINIO_ARGS: "/a /b /c /d" }, {}, [bench.data])).toMatchObject({
+    words: expect.arrayContaining([`--dir=${bench.data}`]),
+    warnings: [`MINIO_ARGS has no effect, since ${bench.data} already holds a node`],
+  });
   const same = await translated({ MINIO_VOLUMES: `${bench.data}/` }, {}, [bench.data]);
   expect(same.warnings).toEqual([]);
 });

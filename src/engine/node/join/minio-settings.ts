@@ -139,12 +139,13 @@ function chosenDir(typed: readonly string[], env: Variables, warnings: string[])
     throw new EngineError("USAGE", "name a directory, on the command line or in MINIO_VOLUMES");
   const drives = name === undefined ? typed : (env[name]?.match(/\S+/g) ?? []);
   const [drive = ""] = drives;
-  if (drives.length !== 1 || /^$|\{.*\.\..*\}|^https?:/.test(drive))
+  const used = typed.map(nodeDirIn).find((each) => existsSync(join(each, CONFIG_FILE)));
+  const isOverruled = used !== undefined && name !== undefined && typed.length === 1;
+  if (!isOverruled && (drives.length !== 1 || /^$|\{.*\.\..*\}|^https?:/.test(drive)))
     refuse(
       `expected one drive${name ? ` in ${name}` : ""}, got "${drives.join(" ")}": for several, see docs/deployment.md`,
     );
   const dir = nodeDirIn(drive);
-  const used = typed.map(nodeDirIn).find((each) => existsSync(join(each, CONFIG_FILE)));
   if (used === undefined || resolve(used) === resolve(dir)) return dir;
   warnings.push(`${name} has no effect, since ${used} already holds a node`);
   return used;
