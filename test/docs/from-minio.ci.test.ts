@@ -2,7 +2,7 @@
  * The steps by hand of docs/reference/import.md, from a real MinIO to a real node.
  */
 import { expect, test } from "bun:test";
-import { copyFileSync, readFileSync } from "node:fs";
+import { copyFileSync, existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as sdk from "@aws-sdk/client-s3";
 import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
@@ -11,10 +11,11 @@ import { PASSWORD, startMinio, USER } from "../interop/minio.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { PYTHON } from "../s3/python.ts";
 
-const BLOCKS = fencedBlocks(
-  readFileSync(join(MANUAL_ROOT, "docs/reference/import.md"), "utf8"),
-  "sh",
-);
+/** The manual of 0.6.0 has the steps on the second page. */
+const PAGE = ["docs/reference/import.md", "docs/s3-from-minio.md"]
+  .map((path) => join(MANUAL_ROOT, path))
+  .find((path) => existsSync(path));
+const BLOCKS = fencedBlocks(readFileSync(PAGE, "utf8"), "sh");
 const SWITCH_AT = BLOCKS.findIndex((block) => block.startsWith("mc mirror"));
 const ODD_KEY = "a b+c/é&.txt";
 const WIDE_HEADERS = "by=Müller\u3000€;Content-Disposition=1.00\u202fPM.png";
@@ -150,7 +151,11 @@ test.skipIf(
       "small",
     ]);
     await expect(app.putObject({ ...docs, Body: "x" })).rejects.toThrow("Access Denied");
-    expect(await (await fetch(`${endpoint}/site/index.html`)).text()).toBe("two");
+    const page = await fetch(`${endpoint}/site/index.html`, {
+      headers: { origin: "https://example.com" },
+    });
+    expect(await page.text()).toBe("two");
+    expect(page.headers.get("access-control-allow-origin")).toBe("https://example.com");
   },
   120_000,
 );
