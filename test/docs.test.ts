@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { DIAGRAM_PATH, readmeDiagram } from "../scripts/docs/diagram.ts";
 import { checkExample } from "../scripts/docs/example.ts";
 import { commandsIn, ROOT, readPages, scenariosIn, wordsOf } from "../scripts/docs/pages.ts";
@@ -73,9 +73,16 @@ describe("every command", () => {
     });
 });
 
-test("the manual has at most 25,000 words, and each release at most 6 kB of the changelog", () => {
-  const manual = pages.filter(({ path }) => /^docs\/[^/]+$/.test(path) && !generated.has(path));
-  expect(manual.flatMap(({ text }) => text.split(/\s+/)).length).toBeLessThanOrEqual(25_000);
+test("the manual has at most 25,000 words, and 57,000 together with the reference", () => {
+  const countWords = (folder: string): number =>
+    pages
+      .filter(({ path }) => dirname(path) === folder && !generated.has(path))
+      .flatMap(({ text }) => text.split(/\s+/)).length;
+  expect(countWords("docs")).toBeLessThanOrEqual(25_000);
+  expect(countWords("docs") + countWords("docs/reference")).toBeLessThanOrEqual(57_000);
+});
+
+test("each release has at most 6 kB of the changelog", () => {
   const releases = readFileSync(join(ROOT, "CHANGELOG.md"), "utf8").split(/^## /m);
   expect(releases.filter((text) => Buffer.byteLength(text) > 6_000)).toEqual([]);
 });
