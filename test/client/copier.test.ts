@@ -135,18 +135,3 @@ test("the draft of a running process stays, and is never copied", async () => {
   await sync();
   expect(treeOf(to)).toEqual({ [draft]: "half" });
 });
-
-test("one name is brought up to date on its own", async () => {
-  const { source, target, to } = benchOf(
-    { a: "new", b: "new" },
-    { a: "old", b: "old", c: "", d: "" },
-  );
-  const copier = new Copier({
-    ...{ source, target, filter: filterOf("-d"), keeps: "same-content", deletesExtra: true },
-    ...{ moves: false, isDryRun: false, retry: { waitMs: 0 }, report: async () => {} },
-    signal: new AbortController().signal,
-  });
-  for (const name of ["a", "a", "c", "d", "absent"]) await copier.syncOne(name);
-  expect(treeOf(to)).toEqual({ a: "new", b: "old", d: "" });
-  expect(copier.tally).toMatchObject({ copied: 1, unchanged: 1, deleted: 1 });
-});

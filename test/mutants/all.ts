@@ -32,6 +32,7 @@ import { feedMutants } from "./table/s3-feed.ts";
 import { identityMutants } from "./table/s3-identities.ts";
 import { lockMutants } from "./table/s3-lock.ts";
 import { minioMutants } from "./table/s3-minio.ts";
+import { watchMutants } from "./table/s3-watch.ts";
 import { scrubMutants } from "./table/scrubs.ts";
 import { settingsMutants } from "./table/settings.ts";
 import { slowMutants } from "./table/slow.ts";
@@ -67,6 +68,7 @@ export const mutants: readonly Mutant[] = [
   ...backgroundMutants,
   ...expiryMutants,
   ...feedMutants,
+  ...watchMutants,
   ...volumeMutants,
   ...volumeSyncMutants,
   ...snapshotMutants,

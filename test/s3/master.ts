@@ -20,7 +20,13 @@ import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 
 export const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0)! };
 /** The fields of a delete that does nothing about locks. */
-export const DELETE = { kind: "delete", ...inBucket, agreedMs: null, bypasses: null } as const;
+export const DELETE = {
+  kind: "delete",
+  ...inBucket,
+  agreedMs: null,
+  bypasses: null,
+  via: null,
+} as const;
 export const MEMBERS = ["a", "b", "c"] as NodeId[];
 /** The fields of a write that asks for nothing special. */
 export const PLAIN = {
@@ -102,7 +108,8 @@ export class Master {
   }
 
   run(command: S3Command): CommitResult {
-    return this.ask({ kind: "table.command", body: commands.encode(command) }) as CommitResult;
+    const body = commands.encode({ via: null, copy: null, ...command });
+    return this.ask({ kind: "table.command", body }) as CommitResult;
   }
 
   upgrade(readers = MEMBERS, format = S3_FORMAT): CommitResult {

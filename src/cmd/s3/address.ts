@@ -6,7 +6,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
-import { S3Client } from "../../engine/client/s3.ts";
+import { type S3Access, S3Client } from "../../engine/client/s3.ts";
 import { isAccessKey, REGION, type S3Credentials } from "../../engine/s3/api/auth/keys.ts";
 import type { Context } from "../cli/spec.ts";
 
@@ -50,12 +50,15 @@ function givenKey(): S3Credentials | null {
   throw new EngineError("USAGE", "CAIRN_S3_KEY must be ACCESSKEY:SECRETKEY");
 }
 
+export async function findS3Access({ cluster, timeoutMs, options }: S3Context): Promise<S3Access> {
+  const gateway = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
+  return { ...gateway, ...givenKey() };
+}
+
 /** Opens an S3 client. It signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
 export async function openS3Client({ cluster, timeoutMs, options }: S3Context): Promise<S3Client> {
-  if (options.endpoint === undefined) {
-    const access = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
-    return new S3Client({ ...access, ...givenKey() }, timeoutMs);
-  }
+  if (options.endpoint === undefined)
+    return new S3Client(await findS3Access({ cluster, timeoutMs, options }), timeoutMs);
   const { origin: url } = parseHttpUrl("--endpoint", options.endpoint);
   const key = givenKey();
   if (key === null)

@@ -26,6 +26,10 @@ export const noOverwriteOption = flag(
 export const noFollowOption = flag("no-follow-symlinks", "skip symbolic links in a directory");
 export const sizeOnlyOption = flag("size-only", "take files of equal size to be unchanged");
 export const deleteOption = flag("delete", "delete what the source lacks", "remove");
+export const watchOptions = [
+  { ...flag("watch", "keep copying each change of a bucket", "follow"), short: "w" },
+  flag("unit", "print a systemd unit that runs this with --watch", "units"),
+] as const;
 export const overwriteOption = flag("overwrite", "replace what differs");
 export const dryRunOption = flag(
   "dry-run",

@@ -87,9 +87,9 @@ export async function runCopier(
 const pathIn = (side: Side, name: string): string =>
   side instanceof BucketSide ? side.shownPathOf(name) : side.placeOf(name);
 
-function resultOf(
-  event: CopyEvent & { readonly kind: "copied" | "deleted" },
-  { source, target, moves, isDryRun }: Plan & Pick<CopyPlan, "isDryRun">,
+export function resultOf(
+  event: CopyEvent & { readonly kind: "copied" | "deleted" | "updated" },
+  { source, target, moves, isDryRun }: Pick<CopyPlan, "source" | "target" | "moves" | "isDryRun">,
 ): { readonly row: object; readonly text: string } | null {
   const name = event.kind === "copied" ? event.to : event.name;
   const isLocal = !(target instanceof BucketSide);
@@ -99,6 +99,11 @@ function resultOf(
     return {
       row: { [isLocal ? "file" : "object"]: path, deleted: true },
       text: `${isDryRun ? "would delete" : "deleted"} ${quoteIfUnsafe(path)}`,
+    };
+  if (event.kind === "updated")
+    return {
+      row: { object: path, updated: true },
+      text: `updated the tags or locks of ${quoteIfUnsafe(path)}`,
     };
   const { from, size, etag } = event;
   if (isLocal && isMarker(name)) return null;

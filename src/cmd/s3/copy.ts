@@ -1,6 +1,7 @@
 /**
  * Turns two places and a command's options into work for the copier, by the aws CLI's rules for paths.
  */
+
 import { statSync } from "node:fs";
 import { EngineError } from "../../engine/base/errors.ts";
 import { BucketSide } from "../../engine/client/copier/bucket.ts";
@@ -30,6 +31,7 @@ import {
   type Places,
   type TypedPlaces,
 } from "./places.ts";
+import { printWatchUnit, watchPlaces } from "./watch.ts";
 
 export type CopyVerb = "put" | "get" | "cp" | "mv" | "sync" | "mirror";
 export type CopyRequest = Places & {
@@ -96,7 +98,9 @@ function settingsOf(ctx: AnyContext, verb: CopyVerb) {
       signal,
       headers: headersIn(options),
       guessesType: verb !== "put",
-      ifAbsent: options["if-absent"] === true || (verb === "mirror" && !options["overwrite"]),
+      ifAbsent:
+        options["if-absent"] === true ||
+        (verb === "mirror" && !options["overwrite"] && !options["watch"]),
       isDurable: verb === "mv",
       mayBeMissing: true,
       removesDrafts: options["dry-run"] !== true,
@@ -107,6 +111,8 @@ function settingsOf(ctx: AnyContext, verb: CopyVerb) {
 async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   const { from, to, verb, typed } = request;
   rejectVersionId(ctx.options["version-id"]);
+  const watched = watchedPlaces(ctx, request);
+  if (watched !== null && ctx.options["unit"] === true) return printWatchUnit(ctx, watched);
   if (isBucket(from) && isBucket(to) && overlap(from, to) && (await isOneStore(ctx, request, to)))
     throw usage(`${quoteIfUnsafe(typed.source)} and ${quoteIfUnsafe(typed.target)} overlap`);
   if (!isBucket(to) && statOrNull(to.path)?.isDirectory() === false)
@@ -122,14 +128,29 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   // The source folder's own marker has no key at the root of a bucket.
   const hasRootMarker = !isBucket(to) || to.key !== "";
   const accepts = (name: string): boolean => (hasRootMarker || name !== "") && given.accepts(name);
+  const filter = { ...given, accepts };
+  if (watched !== null && ctx.options["dry-run"] !== true)
+    return watchPlaces(ctx, { ...watched, ...plan, filter, headers: writing.headers, clientOf });
   const sides = { source: sideOf(from, reading), target: sideOf(to, writing) };
   const advice =
     verb === "mirror" && writing.ifAbsent ? "; only --overwrite replaces what differs" : "";
-  await runCopier(
-    ctx,
-    { ...plan, ...sides, filter: { ...given, accepts } },
-    { hasSummary: true, advice },
-    (copier) => copier.copyTree(),
+  await runCopier(ctx, { ...plan, ...sides, filter }, { hasSummary: true, advice }, (copier) =>
+    copier.copyTree(),
+  );
+}
+
+/** The places of a line with --watch or --unit, or null for any other. */
+function watchedPlaces(
+  { options }: AnyContext,
+  { from, to, typed }: CopyRequest,
+): Record<keyof Places, BucketPlace> | null {
+  if (options["watch"] !== true && options["unit"] !== true) return null;
+  if (options["size-only"] === true)
+    throw usage("--watch copies every change, so it cannot be used with --size-only");
+  if (isBucket(from) && isBucket(to)) return { from, to };
+  const directory = quoteIfUnsafe(isBucket(from) ? typed.target : typed.source);
+  throw usage(
+    `--watch copies between buckets; for the directory ${directory}, run \`s3 sync\` from a timer`,
   );
 }
 

@@ -21,7 +21,7 @@ const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as con
 
 export const s3Status = command({
   name: "s3 status",
-  summary: "Show each node's S3 gateway and chunk store",
+  summary: "Show each node's S3 gateway and chunk store, and the subscribers",
   details: "Buckets, open uploads and under-replicated chunks are counted up to 10,000.",
   args: [],
   options: [],
@@ -54,7 +54,20 @@ export const s3Status = command({
     );
     const header = "NODE ROLE GATE VERSION BUCKETS UPLOADS UNDER-REPLICATED TRANSFERS ENDPOINT";
     const values = answers.map(({ node, value, error }) => value ?? failureOf(node, error));
-    await ctx.answer(values, formatTable([header.split(" "), ...rows]));
+    const lags = answers.find(({ value }) => value?.subscribers)?.value?.subscribers ?? [];
+    const lagRows = lags.map(({ type, bucket, name, backlog, failure }) => [
+      name,
+      type,
+      bucket,
+      backlog,
+      failure ?? "-",
+    ]);
+    const lagHeader = ["SUBSCRIBER", "TYPE", "BUCKET", "WAITING", "FAILURE"];
+    const tables = [
+      [header.split(" "), ...rows],
+      ...(lags.length > 0 ? [[lagHeader, ...lagRows]] : []),
+    ];
+    await ctx.answer(values, tables.map((table) => formatTable(table)).join("\n\n"));
     throwIfAllFailed(answers);
   },
 });

@@ -87,7 +87,7 @@ export function splitStoreUrl(url: string): { readonly store: string; readonly p
   throw new EngineError("USAGE", "another store is an http:// or https:// URL without credentials");
 }
 
-function inOtherStore(url: string): BucketPlace {
+export function inOtherStore(url: string): BucketPlace {
   const { store, path } = splitStoreUrl(url);
   if (path === "") throw new EngineError("USAGE", `${quoteIfUnsafe(url)} names no bucket`);
   return { ...splitObjectPath(path), store };

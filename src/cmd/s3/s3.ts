@@ -1,6 +1,7 @@
 /**
  * `cairn s3`: the commands of the S3 service (docs/s3.md), in the order that help shows them.
  */
+
 import type { CommandSpec } from "../cli/spec.ts";
 import { s3Audit } from "./audit/audit.ts";
 import { bucketAudit } from "./audit/bucket.ts";
@@ -22,6 +23,7 @@ import { s3Gc, s3Scrub, s3Status } from "./operate.ts";
 import { bucketCors, bucketLifecycle, bucketPolicy, bucketVersioning } from "./settings.ts";
 import { transferCommands } from "./transfer.ts";
 import { bucketQuota, s3Du } from "./usage.ts";
+import { s3Unwatch } from "./watch.ts";
 
 export const s3Commands: readonly CommandSpec[] = [
   bucketCreate,
@@ -36,6 +38,7 @@ export const s3Commands: readonly CommandSpec[] = [
   s3Ls,
   s3Du,
   ...transferCommands,
+  s3Unwatch,
   s3Import,
   s3Head,
   s3Rm,

@@ -22,6 +22,7 @@ import {
   selectionOptions,
   sizeOnlyOption,
   versionOption,
+  watchOptions,
 } from "./copy-options.ts";
 import {
   corrected,
@@ -192,7 +193,7 @@ const s3Sync: CommandSpec = {
   finishesUnread: true,
   summary: "Copy what is new or changed in a directory or prefix",
   details:
-    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a listing or a copy failed. Another store's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
+    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a listing or a copy failed. Another store's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. With --watch, a restart goes on where it stopped, and `cairn status` shows the lag.",
   args: [
     {
       name: "source",
@@ -203,6 +204,7 @@ const s3Sync: CommandSpec = {
   ],
   options: [
     deleteOption,
+    ...watchOptions,
     sizeOnlyOption,
     noOverwriteOption,
     noFollowOption,
@@ -213,7 +215,7 @@ const s3Sync: CommandSpec = {
   examples: [
     "cairn s3 sync ./site s3://docs/site",
     "cairn s3 sync s3://docs ./docs --exclude '*.tmp' --delete --dry-run",
-    "cairn s3 sync s3://docs https://s3.example.com/docs",
+    "cairn s3 sync s3://docs https://s3.example.com/docs --watch",
   ],
   run: (ctx) => transfer(ctx, "sync", ctx.args["source"], ctx.args["target"]),
 };

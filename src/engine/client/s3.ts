@@ -77,20 +77,29 @@ export const versionQuery = (id: string | undefined): Record<string, string> =>
   id === undefined ? {} : { versionId: id };
 
 export class S3Client {
-  private readonly access: S3Access;
-  private readonly host: string;
-  /** The relay's path prefix. The relay strips it, so it is not signed. */
-  private readonly relayPath: string;
+  /** The headers of every request, unless it has its own of that name. */
+  commonHeaders: Readonly<Record<string, string>> = {};
+  /** Finds a node that serves. If this is set, the requests after an UNAVAILABLE go there. */
+  relocate: (() => Promise<S3Access>) | null = null;
+  private access: S3Access;
   /** How long the server may stay silent. */
   private readonly idleMs: number;
+  private host = "";
+  /** The relay's path prefix. The relay strips it, so it is not signed. */
+  private relayPath = "";
   private keyed: Pick<Signer, "key" | "scope"> | null = null;
+  private relocating: Promise<void> | null = null;
 
   constructor(access: S3Access, idleMs: number) {
     this.access = access;
-    const { host, pathname } = new URL(access.url);
-    this.host = host;
-    this.relayPath = pathname.startsWith(RELAY_PATH) ? pathname : "";
     this.idleMs = idleMs;
+    this.moveTo(access);
+  }
+
+  private moveTo(access: S3Access): void {
+    const { host, pathname } = new URL(access.url);
+    [this.access, this.host, this.keyed] = [access, host, null];
+    this.relayPath = pathname.startsWith(RELAY_PATH) ? pathname : "";
   }
 
   /** The URL and headers of a signed request. */
@@ -103,7 +112,7 @@ export class S3Client {
       request.payloadHash ??
       (request.body === undefined ? EMPTY_SHA256 : Bun.SHA256.hash(request.body, "hex"));
     const own = { host: this.host, "x-amz-content-sha256": payloadHash, "x-amz-date": signer.time };
-    const headers = { ...request.headers, ...own };
+    const headers = { ...this.commonHeaders, ...request.headers, ...own };
     const signedHeaders = Object.keys(headers).sort();
     const { target, signature } = signed(signer, request, { headers, signedHeaders, payloadHash });
     const authorization = `${ALGORITHM} Credential=${this.access.accessKey}/${signer.scope}, SignedHeaders=${signedHeaders.join(";")}, Signature=${signature}`;
@@ -130,6 +139,24 @@ export class S3Client {
 
   /** Resolves when the head of a successful response has arrived. Throws the server's error. */
   async send(params: S3ClientRequest): Promise<IncomingMessage> {
+    if (this.relocate === null) return this.sendOnce(params);
+    await this.relocating;
+    return this.sendOnce(params).catch((error: unknown) => {
+      if (error instanceof EngineError && error.code === "UNAVAILABLE")
+        // If no node serves, the next request fails at the old one and looks again.
+        this.relocating ??= Promise.resolve(this.relocate?.())
+          .then(
+            (access) => this.moveTo(access ?? this.access),
+            () => {},
+          )
+          .finally(() => {
+            this.relocating = null;
+          });
+      throw error;
+    });
+  }
+
+  private async sendOnce(params: S3ClientRequest): Promise<IncomingMessage> {
     const { stream } = params;
     const { target, headers } = this.sign(
       stream ? { ...params, payloadHash: UNSIGNED_PAYLOAD } : params,

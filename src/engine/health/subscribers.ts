@@ -24,7 +24,10 @@ export function subscriberProblems(subscribers: readonly SubscriberOverview[]): 
         node: null,
         text,
         gist: "a subscriber of S3 is behind",
-        fix: FIX,
+        fix:
+          type === "webhook"
+            ? FIX
+            : `start its \`s3 sync --watch\` and mend what that reports, or give it up with \`cairn s3 unwatch ${bucket} ${name}\``,
       };
     });
 }

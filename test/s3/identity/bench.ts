@@ -111,7 +111,7 @@ export class Bench {
     });
     const text = String(answer.body ?? "");
     const code = /<Code>(\w+)<|"Code":"(\w+)"/.exec(text)?.slice(1).join("") ?? "ok";
-    return { status: answer.status, body: answer.body, text, code };
+    return { status: answer.status, headers: answer.headers, body: answer.body, text, code };
   }
 
   send(keys: Keys, method: string, path: string, more: Partial<Unsigned> = {}) {

@@ -1,12 +1,14 @@
 /**
  * The objects below a prefix as a side of a copy. A large or piped upload becomes a multipart upload.
  */
+
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { OtherStore } from "../other-store.ts";
+import type { RetryPolicy } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
 import type { NameFilter } from "./filter.ts";
 import { listVersions } from "./listing.ts";
@@ -33,6 +35,8 @@ export type BucketOptions = {
   readonly ifAbsent?: boolean;
   /** A prefix without keys is listed as empty. Otherwise it is an error, like a missing directory. */
   readonly mayBeMissing?: boolean;
+  /** The policy for each page of a listing. */
+  readonly retry?: RetryPolicy;
 };
 
 export class BucketSide implements Side {
@@ -62,7 +66,7 @@ export class BucketSide implements Side {
   async *list(filter: NameFilter): AsyncGenerator<Entry> {
     const { bucket, prefix } = this.folder;
     let isMissing = prefix !== "" && this.options.mayBeMissing !== true;
-    const listing = { client: this.client, bucket, hasVersions: false };
+    const listing = { client: this.client, bucket, hasVersions: false, retry: this.options.retry };
     for await (const { key, size, etag } of listVersions(listing, prefix)) {
       isMissing = false;
       const name = key.slice(prefix.length);

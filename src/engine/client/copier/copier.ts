@@ -30,6 +30,8 @@ const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS
 export type CopyEvent =
   | ({ readonly kind: "copied"; readonly from: string; readonly to: string } & Written)
   | { readonly kind: "deleted"; readonly name: string }
+  /** Only tags or locks have changed. */
+  | { readonly kind: "updated"; readonly name: string }
   | { readonly kind: "skipped"; readonly name: string; readonly why: string }
   | { readonly kind: "failed"; readonly error: EngineError };
 
@@ -75,23 +77,15 @@ export class Copier {
     await this.finish(from, to, await this.transfer(from, to, entry.size));
   }
 
-  /** Brings one name of a tree up to date, as `copyTree` would. Throws if it cannot copy it. */
-  async syncOne(name: string): Promise<void> {
-    const { source, target, filter, deletesExtra } = this.plan;
-    if (!filter.accepts(name)) return;
-    const [entry, existing] = await Promise.all([source.find(name), target.find(name)]);
-    if (entry !== null) await this.run({ entry, existing });
-    else if (existing !== null && deletesExtra && !isMarker(name))
-      await this.removeAll(target, [existing]);
-  }
-
   /** Copies all that the filter accepts. A name that fails is reported and counted, and the others go on. */
   async copyTree(): Promise<void> {
-    const { target, deletesExtra, signal } = this.plan;
+    const { source, target, filter, keeps, deletesExtra, signal } = this.plan;
+    // The target is listed only if it matters what it has.
+    const kept = keeps !== "none" || deletesExtra ? target.list(filter) : null;
     const extras: Entry[] = [];
     const gaps = new Set<string>();
     let jobs: Job[] = [];
-    for await (const [found, other] of this.pairs()) {
+    for await (const [found, other] of pairsOf(source.list(filter), kept)) {
       signal.throwIfAborted();
       const existing = other === null || isGap(other) ? null : other;
       if (other !== null && isGap(other) && typeof other.why !== "string")
@@ -133,21 +127,6 @@ export class Copier {
     };
     for await (const entry of entries) if (batch.push(entry) === REMOVAL_COUNT_MAX) await flush();
     if (batch.length > 0) await flush();
-  }
-
-  /** Joins both listings by name. The target is listed only if it matters what it has. */
-  private async *pairs(): AsyncGenerator<[Entry | Gap | null, Entry | Gap | null]> {
-    const { source, target, filter, keeps, deletesExtra } = this.plan;
-    const nextSource = readerOf(source.list(filter));
-    const isListed = keeps !== "none" || deletesExtra;
-    const nextTarget = isListed ? readerOf(target.list(filter)) : async () => null;
-    let [a, b] = [await nextSource(), await nextTarget()];
-    while (a !== null || b !== null) {
-      const order = a === null ? 1 : b === null ? -1 : compareNames(a.name, b.name);
-      yield [order <= 0 ? a : null, order >= 0 ? b : null];
-      if (order <= 0) a = await nextSource();
-      if (order >= 0) b = await nextTarget();
-    }
   }
 
   private async runAll(jobs: readonly Job[]): Promise<void> {
@@ -257,8 +236,26 @@ export const isMarker = (name: string): boolean => name === "" || name.endsWith(
 const isInGap = (name: string, gaps: ReadonlySet<string>): boolean =>
   name.split("/").some((_, at, steps) => gaps.has(steps.slice(0, at + 1).join("/")));
 
+type Listing = AsyncIterable<Entry | Gap>;
+
+/** Joins the listings of a source and a target by name. */
+export async function* pairsOf(
+  source: Listing,
+  target: Listing | null,
+): AsyncGenerator<[Entry | Gap | null, Entry | Gap | null]> {
+  const nextSource = readerOf(source);
+  const nextTarget = target === null ? async () => null : readerOf(target);
+  let [a, b] = [await nextSource(), await nextTarget()];
+  while (a !== null || b !== null) {
+    const order = a === null ? 1 : b === null ? -1 : compareNames(a.name, b.name);
+    yield [order <= 0 ? a : null, order >= 0 ? b : null];
+    if (order <= 0) a = await nextSource();
+    if (order >= 0) b = await nextTarget();
+  }
+}
+
 /** Reads a listing one name at a time. In a wrong order, a name would seem to be missing. */
-function readerOf(listing: AsyncIterable<Entry | Gap>): () => Promise<Entry | Gap | null> {
+function readerOf(listing: Listing): () => Promise<Entry | Gap | null> {
   const iterator = listing[Symbol.asyncIterator]();
   let last = "";
   return async () => {

@@ -22,18 +22,20 @@ export type BucketListing = {
   readonly client: S3Client;
   readonly bucket: string;
   readonly hasVersions: boolean;
-  readonly retry?: RetryPolicy;
+  readonly pageSize?: number;
+  readonly retry?: RetryPolicy | undefined;
 };
 
 /** Yields keys in their order, and a key's versions newest first. Throws if the store has another order. */
 export async function* listVersions(
-  { client, bucket: path, hasVersions, retry }: BucketListing,
+  { client, bucket: path, hasVersions, pageSize, retry }: BucketListing,
   prefix: string,
 ): AsyncGenerator<ListedVersion> {
   const kind = hasVersions ? { versions: "" } : { "list-type": "2" };
+  const size = pageSize === undefined ? {} : { "max-keys": String(pageSize) };
   let lastKey = "";
   for (let next: object | null = {}; next !== null; ) {
-    const query = { ...next, ...kind, "encoding-type": "url", prefix };
+    const query = { ...next, ...kind, ...size, "encoding-type": "url", prefix };
     const read = (): Promise<XmlElement> =>
       hasVersions
         ? client.bytes({ method: "GET", path, query }).then(parseVersions)

@@ -5,7 +5,7 @@
 import { lenientText } from "../../base/bytes.ts";
 import { uriEncode } from "../api/request.ts";
 import { stampId } from "../metadata/schema.ts";
-import { GAP_EVENT, type NumberedChange } from "./read.ts";
+import { GAP_EVENT, type NumberedChange, START_EVENT } from "./read.ts";
 import type { EventRule } from "./schema.ts";
 
 export type EventFilter = Omit<EventRule, "arn">;
@@ -16,6 +16,7 @@ export type S3Event = NumberedChange & { readonly ruleId: string };
 export function selectEvent(rules: readonly EventFilter[], change: NumberedChange): S3Event | null {
   const { event, key, by } = change;
   if (event === GAP_EVENT) return { ...change, ruleId: "" };
+  if (event === START_EVENT) return null;
   // MinIO reports an expiry as a removal, and AWS under a name of its own.
   const names = [event];
   if (by === "lifecycle") names.push(event.replace("ObjectRemoved", "LifecycleExpiration"));

@@ -18,6 +18,8 @@ import {
 
 /** The event that stands for changes which a subscriber will never get. It must compare everything again. */
 export const GAP_EVENT = "cairn:Gap";
+/** The gap with which a copy's subscription begins. Its key is that one's name, and no other subscriber gets it. */
+export const START_EVENT = "cairn:Start";
 const PAGE_COUNT = 256;
 const PAGE_BYTES = 128 * 1_024;
 const LISTED_COUNT_MAX = 100;
@@ -48,7 +50,7 @@ export function currentSubscriber(rows: S3Rows, ref: SubscriberRef): Subscriber 
 
 export const gapIn = (bucket: string, bucketId: number, stamp: number, timeMs: number): Change => ({
   ...{ event: GAP_EVENT, bucket, bucketId, stamp, timeMs, by: "cairn" },
-  ...{ key: "", versionId: "", size: 0, etag: "", headers: [] },
+  ...{ key: "", versionId: "", size: 0, etag: "", headers: [], via: null },
 });
 
 /** Reads a page of the changes from `cursor` on. One gap takes the place of those that are no longer kept. */

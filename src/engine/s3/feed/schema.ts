@@ -3,7 +3,16 @@
  * of a head, its numbered changes, and a row for each subscriber.
  */
 import { concatBytes, u64be, utf8 } from "../../base/bytes.ts";
-import { type Field, flag, type Infer, list, struct, text, u53 } from "../../wire/codec.ts";
+import {
+  addedField,
+  type Field,
+  flag,
+  type Infer,
+  list,
+  struct,
+  text,
+  u53,
+} from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import {
   bucketName,
@@ -25,6 +34,10 @@ export const RULES_MAX = 100;
 export const RULE_EVENTS_MAX = 64;
 export const RULE_ID_BYTES_MAX = 255;
 export const FAILURE_LENGTH_MAX = 100;
+export const PLACE_COUNT_MAX = 8;
+
+/** The places that a change has come through, if a copy made it. See `copies.ts`. */
+export const relayed = { via: addedField(10, list(text(12), PLACE_COUNT_MAX)) };
 
 /** A feed holds the changes `[first, count)`. It takes new ones only while it `hasSubscribers`. */
 export const feedRow = record("feed", {
@@ -51,6 +64,7 @@ export const changeRow = record("change", {
   stamp: u53,
   timeMs: u53,
   by: text(128),
+  ...relayed,
 });
 export type Change = ReturnType<typeof changeRow.decode>;
 
@@ -73,12 +87,23 @@ export const subscriberName = text(128);
 /** The fields that identify a subscriber. `id` distinguishes it from an earlier one of the same name. */
 export const subscriberRef = { type: subscriberKind, feed: u53, name: subscriberName, id: u53 };
 export type SubscriberRef = Infer<typeof subscriberRef>;
-/** A subscriber has every change before `cursor`. `failure` says why a webhook did not take the next one. */
+/** A subscriber has every change before `cursor`. `failure` says why it did not take the next one. */
 export const progressFields = { cursor: u53, failure: text(4 * FAILURE_LENGTH_MAX) };
+/**
+ * What a subscription of `s3 sync --watch` is for. It copies the keys below `prefix` to the bucket with the
+ * identity `target`. `terms` stands for its other options, and `reader` for the process that runs it.
+ */
+export const copyPurpose = {
+  copy: addedField(
+    1,
+    struct({ prefix: filterText, target: text(64), terms: text(64), reader: text(64) }),
+  ),
+};
 export const subscriberRow = record("subscriber", {
   ...subscriberRef,
   ...progressFields,
   rules: eventRules,
+  ...copyPurpose,
 });
 export type Subscriber = ReturnType<typeof subscriberRow.decode>;
 

@@ -15,7 +15,8 @@ import {
   stampOf,
   versionIdOf,
 } from "../metadata/schema.ts";
-import { currentSubscriber, feedOf, gapIn, subscribersIn } from "./read.ts";
+import { markOf } from "./copies.ts";
+import { currentSubscriber, feedOf, gapIn, START_EVENT, subscribersIn } from "./read.ts";
 import {
   ALL_BUCKETS,
   type Change,
@@ -52,7 +53,7 @@ function append(rows: S3Rows, feed: number, head: Feed, change: Change): void {
 
 /** Appends a change of an object to the feeds that have a subscriber. */
 export function recordChange(
-  { rows, trail, stamp, timeMs, bucketName }: MetadataTxn,
+  { rows, trail, stamp, timeMs, bucketName, via }: MetadataTxn,
   bucket: Bucket,
   event: string,
   key: string,
@@ -69,17 +70,21 @@ export function recordChange(
       versionId: bucket.versioning === "" ? "" : versionIdOf(version),
       headers: isBare ? [] : version.headers.filter(({ name }) => KEPT_HEADER.test(name)),
       by: trail.by,
+      via: via ?? (version.stamp === stamp ? (markOf(version)?.via ?? null) : null),
     });
   }
 }
 
-/** Adds a subscriber, which gets the changes after this command. One that exists keeps its cursor. */
+/**
+ * Adds a subscriber, which gets the changes after this command. One that exists keeps its cursor.
+ * A copy begins with a gap instead, and does so again if its terms are new.
+ */
 export function subscribe(
-  { rows, stamp, bucketName: bucket }: MetadataTxn,
-  wanted: Pick<Subscriber, "type" | "feed" | "name" | "rules">,
+  { rows, stamp, timeMs, bucketName: bucket }: MetadataTxn,
+  wanted: Pick<Subscriber, "type" | "feed" | "name" | "rules" | "copy">,
 ): void {
-  const { type, feed } = wanted;
-  const head = feedOf(rows, feed) ?? { bucket, first: 0, count: 0 };
+  const { type, feed, name, copy } = wanted;
+  const head = { bucket, first: 0, count: 0, ...feedOf(rows, feed), hasSubscribers: true };
   const found = rows.get(feedKeys.subscriber(wanted), subscriberRow);
   const reaches = (prefix: Uint8Array, count: number): boolean =>
     rows.page(prefix, prefix, count).length === count;
@@ -89,8 +94,15 @@ export function subscribe(
       reaches(prefixes[type], SUBSCRIBERS_MAX))
   )
     throw new LeaderRefusal("TooManySubscribers");
-  putSubscriber(rows, { id: stamp, cursor: head.count, failure: "", ...found, ...wanted });
-  putFeed(rows, feed, { ...head, hasSubscribers: true });
+  const kept = found?.copy?.terms === copy?.terms ? found : null;
+  putSubscriber(rows, { id: stamp, cursor: head.count, failure: "", ...kept, ...wanted });
+  if (copy === null || kept !== null) putFeed(rows, feed, head);
+  else
+    append(rows, feed, head, {
+      ...gapIn(bucket, feed, stamp, timeMs),
+      event: START_EVENT,
+      key: name,
+    });
 }
 
 function unsubscribe(rows: S3Rows, subscriber: Subscriber): void {
@@ -106,7 +118,8 @@ export function setWebhooks(change: MetadataTxn, command: CommandOf<"set-webhook
   const { bucketId: feed, webhooks } = command;
   for (const old of subscribersIn(change.rows, feed, ["webhook"]))
     if (!webhooks.some(({ name }) => name === old.name)) unsubscribe(change.rows, old);
-  for (const { name, rules } of webhooks) subscribe(change, { type: "webhook", feed, name, rules });
+  for (const { name, rules } of webhooks)
+    subscribe(change, { type: "webhook", feed, name, rules, copy: null });
 }
 
 export function dropSubscribers(rows: S3Rows, { items }: CommandOf<"unsubscribe">): void {

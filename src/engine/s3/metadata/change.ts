@@ -50,6 +50,8 @@ export class MetadataTxn {
   readonly timeMs: number;
   /** The name of the command's bucket, or empty. */
   readonly bucketName: string;
+  /** The places that the command has come through, if a copy sent it. */
+  readonly via: readonly string[] | null;
   /** The usage counts of the command's bucket. */
   readonly meter: UsageMeter;
   readonly trail: AuditTrail;
@@ -62,9 +64,10 @@ export class MetadataTxn {
     rows: S3Rows,
     stamp: number,
     timeMs: number,
-    cause: ChangeOrigin & { bucket: string },
+    cause: ChangeOrigin & { bucket: string } & Pick<MetadataTxn, "via">,
   ) {
     this.bucketName = cause.bucket;
+    this.via = cause.via;
     this.meter = new UsageMeter(rows, cause.bucketId);
     this.trail = new AuditTrail(rows, cause, timeMs);
     this.rows = rows;

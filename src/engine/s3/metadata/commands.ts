@@ -20,8 +20,10 @@ import {
 } from "../../wire/codec.ts";
 import { AUDIT_ITEMS_MAX, chunkId, DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
 import {
+  copyPurpose,
   eventRules,
   progressFields,
+  relayed,
   SUBSCRIBERS_MAX,
   SWEPT_COUNT_MAX,
   subscriberKind,
@@ -147,8 +149,8 @@ export const commands = messages({
       ...dated,
     },
   ],
-  delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX), ...release }],
-  tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
+  delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX), ...release, ...relayed }],
+  tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs, ...relayed }],
   begin: [
     17,
     {
@@ -220,9 +222,16 @@ export const commands = messages({
   "set-lock": [31, { ...inBucket, rule: nullable(retentionRule) }],
   retain: [
     32,
-    { ...inBucket, key: objectKey, versionId, retention: nullable(retention), ...release },
+    {
+      ...inBucket,
+      key: objectKey,
+      versionId,
+      retention: nullable(retention),
+      ...release,
+      ...relayed,
+    },
   ],
-  hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag }],
+  hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag, ...relayed }],
   /** Updates an access key. A null field stays unchanged, and an empty name removes the name. */
   "update-key": [40, { accessKey, grants: nullable(grants), name: nullable(keyName) }],
   /** Reports that a node has durably deleted its chunks in the garbage queue before position `below`. */
@@ -240,7 +249,7 @@ export const commands = messages({
     },
   ],
   /** Adds a subscription or a listener to a bucket's feed, or with `bucketId` 0 to that of all buckets. */
-  subscribe: [61, { ...inBucket, type: subscriberKind, name: subscriberName }],
+  subscribe: [61, { ...inBucket, type: subscriberKind, name: subscriberName, ...copyPurpose }],
   unsubscribe: [62, { items: list(struct(subscriberRef), SWEPT_COUNT_MAX) }],
   "feed-ack": [
     63,

@@ -98,7 +98,8 @@ const FEED_COMMANDS = new Set<S3Command["kind"]>([
 /** Returns the lowest metadata format in which this command is allowed, or 0 if any will do. */
 export function formatNeededBy(command: S3Command): number {
   if (command.kind === "collected") return GC_QUEUE_FORMAT;
-  if (FEED_COMMANDS.has(command.kind)) return FEED_FORMAT;
+  if (FEED_COMMANDS.has(command.kind) || ("via" in command && command.via !== null))
+    return FEED_FORMAT;
   if (command.kind === "identities") return USERS_FORMAT;
   if (command.kind === "preset") return PRESET_FORMAT;
   return needsFormat4(command) ? 4 : needsFormat3(command) ? 3 : 0;

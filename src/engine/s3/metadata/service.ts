@@ -105,6 +105,7 @@ export const s3Service: PaxosService = {
         bucketId,
         by: "by" in command ? command.by : "",
         bucket: "bucket" in command ? command.bucket : "",
+        via: "via" in command ? command.via : null,
       };
       const change = new MetadataTxn(new S3Rows(view, version), stamp, dateMs, cause);
       const outcome = { ...done, timeMs: dateMs, ...apply(change, command) };
@@ -211,10 +212,10 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
       advanceLogCursors(rows, command);
       return {};
     case "subscribe": {
-      const { type, bucket, bucketId: feed, name } = command;
+      const { type, bucket, bucketId: feed, name, copy } = command;
       if (feed !== ALL_BUCKETS && rows.get(rowKeys.bucket(bucket), bucketRow)?.id !== feed)
         throw new LeaderRefusal("NoSuchBucket");
-      subscribe(change, { type, feed, name, rules: [] });
+      subscribe(change, { type, feed, name, rules: [], copy });
       return {};
     }
     case "unsubscribe":

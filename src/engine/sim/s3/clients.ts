@@ -241,7 +241,7 @@ export class S3Clients {
       history.openDeletes++;
       const items = [deletionOf(key)];
       const command = { ...bucketRef(table, bucket), items, agreedMs: null, bypasses: null };
-      const done = yield* table.commit({ kind: "delete", ...command });
+      const done = yield* table.commit({ kind: "delete", ...command, via: null });
       const { stamp } = done;
       history.openDeletes--;
       history.stamps.push(stamp);

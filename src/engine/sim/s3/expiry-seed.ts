@@ -222,6 +222,7 @@ class ExpiryRun implements SeedPart {
   private remove(id: NodeId, bucket: BucketName, versionOf: (rows: S3Rows) => string | null): void {
     this.send(id, (rows) => ({
       kind: "delete",
+      via: null,
       ...inBucket(rows, bucket),
       items: [deletionOf("k", versionOf(rows))],
       agreedMs: null,

@@ -148,7 +148,14 @@ class FeedRun implements SeedPart {
     const items = [deletionOf(pickRandom(this.rng, KEYS))];
     this.sim.send(
       id,
-      (inBucket) => ({ kind: "delete", ...inBucket, items, agreedMs: null, bypasses: null }),
+      (inBucket) => ({
+        kind: "delete",
+        ...inBucket,
+        items,
+        agreedMs: null,
+        bypasses: null,
+        via: null,
+      }),
       (stamp) => this.isVersioned && this.stamps.push(stamp),
     );
   }

@@ -91,7 +91,7 @@ export class FeedSim extends S3Sim {
     this.cluster.begin();
     const via = this.cluster.newest();
     const webhooks = WEBHOOK_NAMES.map((name) => ({ name, rules: [EVERY_CHANGE] }));
-    const named = { type: "subscription", name: SUBSCRIPTION } as const;
+    const named = { type: "subscription", name: SUBSCRIPTION, copy: null } as const;
     this.wait([this.send(via, (inBucket) => ({ kind: "set-webhooks", ...inBucket, webhooks }))]);
     this.wait([this.send(via, (inBucket) => ({ kind: "subscribe", ...inBucket, ...named }))]);
   }

@@ -1,6 +1,7 @@
 /**
  * Operations on buckets: list, create, delete and versioning. A cluster has one owner.
  */
+
 import { nextRowKey } from "../../metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../../metadata/schema.ts";
 import { keySeesBucket, mayForceDelete } from "../access/key-rights.ts";
@@ -18,6 +19,7 @@ import { yieldToLoop } from "../body/long-lists.ts";
 import { element, isoTime, leaf, malformedXml, parseXml, xmlResponse } from "../body/xml.ts";
 import { type S3Call, XML_BYTES_MAX } from "../call.ts";
 import { notImplemented, type S3Code, S3Error } from "../errors.ts";
+import { bucketHeadersForCopy } from "../events/copies.ts";
 import { flagIn, LOCK_ENABLED_HEADER } from "../lock/headers.ts";
 import { bucketTagsIn, NO_CONTENT, OWNER, ok } from "../objects/attributes.ts";
 import { isForced } from "../objects/forced-delete.ts";
@@ -140,7 +142,7 @@ const regionOf = ({ services }: S3Call): string => services.minio?.region ?? REG
 
 export const headBucket = (call: S3Call): S3Response => ({
   status: 200,
-  headers: { "x-amz-bucket-region": regionOf(call) },
+  headers: { "x-amz-bucket-region": regionOf(call), ...bucketHeadersForCopy(call) },
 });
 
 /** An empty constraint is how S3 names us-east-1. */

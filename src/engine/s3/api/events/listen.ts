@@ -64,6 +64,7 @@ export async function listen(call: S3Call): Promise<S3Response> {
   try {
     await call.commit({
       kind: "subscribe",
+      copy: null,
       ...named,
       by: call.accessKey,
       bucket,

@@ -2,9 +2,18 @@
  * Cairn's own S3 operations for a named, durable subscription to a bucket's changes
  * (docs/design/changes.md): create it, read from its cursor, acknowledge, and delete it.
  */
+
+import { utf8 } from "../../../base/bytes.ts";
 import { toPromise } from "../../../host/task.ts";
-import { changesFrom, feedOf, GAP_EVENT } from "../../feed/read.ts";
-import { feedKeys, type Subscriber, subscriberRow } from "../../feed/schema.ts";
+import {
+  changesFrom,
+  feedOf,
+  GAP_EVENT,
+  type NumberedChange,
+  START_EVENT,
+} from "../../feed/read.ts";
+import { FAILURE_LENGTH_MAX, feedKeys, type Subscriber, subscriberRow } from "../../feed/schema.ts";
+import { OBJECT_KEY_BYTES_MAX } from "../../metadata/schema.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
@@ -27,11 +36,35 @@ function namedIn(call: S3Call): Pick<Subscriber, "type" | "feed" | "name"> {
 function subscriptionOf(call: S3Call): Subscriber {
   const found = call.read((rows) => rows.get(feedKeys.subscriber(namedIn(call)), subscriberRow));
   if (found === null) throw new S3Error("NoSuchSubscription");
+  const reader = call.query.get("reader");
+  if (reader !== undefined && reader !== found.copy?.reader)
+    throw new S3Error("SubscriptionTakenOver");
   return found;
 }
 
+function copyIn({ query }: S3Call): Subscriber["copy"] {
+  if (!query.has("reader")) return null;
+  const [prefix = "", target = "", terms = "", reader = ""] = [
+    "prefix",
+    "target",
+    "terms",
+    "reader",
+  ].map((name) => query.get(name));
+  const isValid = [target, terms, reader].every((each) => /^[\w-]{1,64}$/.test(each));
+  if (isValid && utf8(prefix).length <= OBJECT_KEY_BYTES_MAX)
+    return { prefix, target, terms, reader };
+  throw new S3Error("InvalidArgument", "A copy's prefix, target, terms or reader is invalid.");
+}
+
+/** The number of the change at a position. Null if the subscription, or this history of it, never gave that. */
+function seqAt(call: S3Call, { id, feed }: Subscriber, position: string): number | null {
+  const [, ofId, next] = /^(\d{1,16})-(\d{1,15})$/.exec(position) ?? [];
+  const count = call.read((rows) => feedOf(rows, feed)?.count ?? 0);
+  return Number(ofId) === id && Number(next) <= count ? Number(next) : null;
+}
+
 export async function putSubscription(call: S3Call): Promise<S3Response> {
-  await call.commit({ kind: "subscribe", ...call.inBucket, ...namedIn(call) });
+  await call.commit({ kind: "subscribe", ...call.inBucket, ...namedIn(call), copy: copyIn(call) });
   return ok();
 }
 
@@ -40,49 +73,61 @@ export async function deleteSubscription(call: S3Call): Promise<S3Response> {
   return NO_CONTENT();
 }
 
-/** Answers with the changes after the cursor, and waits up to `wait` seconds for the first. */
+const shownChange = ({
+  event,
+  key,
+  versionId,
+  size,
+  etag,
+  timeMs,
+  by,
+  via,
+}: NumberedChange): object => ({ event, key, versionId, size, etag, timeMs, by, via: via ?? [] });
+
+/** Answers with the changes after the cursor or `from`, and waits up to `wait` seconds for the first. */
 export async function readSubscription(call: S3Call): Promise<S3Response> {
   const { deps, feed } = call.services.table;
   const waitS = Math.min(WAIT_S_MAX, parseS3Count("wait", call.query.get("wait")) ?? 0);
   for (const untilMs = deps.monotonicMs() + 1_000 * waitS; ; await refreshCall(call)) {
     const permissions = new Permissions(call);
     permissions.require({ action: "PutBucketNotification" });
-    const { id, cursor } = subscriptionOf(call);
+    const subscriber = subscriptionOf(call);
     permissions.require({ action: "ListBucketVersions", key: "" });
+    const from = call.query.get("from");
+    const given = from === undefined ? 0 : seqAt(call, subscriber, from);
+    const cursor = Math.max(subscriber.cursor, given ?? 0);
     const page = call.read((rows) => changesFrom(rows, call.bucket.id, cursor));
     const leftMs = untilMs - deps.monotonicMs();
-    if (page.length === 0 && leftMs > 0) {
+    if (page.length === 0 && given !== null && leftMs > 0) {
       await toPromise(feed.nextVersion(leftMs));
       continue;
     }
     const next = (page.at(-1)?.seq ?? cursor - 1) + 1;
     const changes = visibleChanges(call, "ListBucketVersions", page)
-      .filter(({ event }) => event !== GAP_EVENT)
-      .map(({ event, key, versionId, size, etag, timeMs, by }) => ({
-        event,
-        key,
-        versionId,
-        size,
-        etag,
-        timeMs,
-        by,
-      }));
-    const hasGap = page.some(({ event }) => event === GAP_EVENT);
+      .filter(({ event }) => event !== GAP_EVENT && event !== START_EVENT)
+      .map(shownChange);
+    const isGap = ({ event, key }: NumberedChange): boolean =>
+      event === GAP_EVENT || (event === START_EVENT && key === subscriber.name);
+    const hasGap = given === null || page.some(isGap);
     const remaining = call.read((rows) => feedOf(rows, call.bucket.id)?.count ?? next) - next;
-    return jsonResponse({ changes, hasGap, position: `${id}-${next}`, remaining });
+    return jsonResponse({ changes, hasGap, position: `${subscriber.id}-${next}`, remaining });
   }
 }
 
-/** Moves the cursor to a `position` that a read has given. */
+/** Moves the cursor to a `position` that a read has given, if any, and records the client's `failure`. */
 export async function acknowledge(call: S3Call): Promise<S3Response> {
   const subscriber = subscriptionOf(call);
-  const [, id, next] = /^(\d{1,16})-(\d{1,15})$/.exec(call.query.get("position") ?? "") ?? [];
-  const count = call.read((rows) => feedOf(rows, subscriber.feed)?.count ?? 0);
-  if (Number(id) !== subscriber.id || Number(next) > count)
+  const position = call.query.get("position");
+  const cursor = position === undefined ? subscriber.cursor : seqAt(call, subscriber, position);
+  if (cursor === null)
     throw new S3Error(
       "InvalidArgument",
       "The position is not one of this subscription. Read again.",
     );
-  await call.commit({ kind: "feed-ack", items: [{ ...subscriber, cursor: Number(next) }] });
+  const failure = (call.query.get("failure") ?? "")
+    .replace(/[\p{Cc}\p{Bidi_Control}]/gu, "?")
+    .slice(0, FAILURE_LENGTH_MAX)
+    .toWellFormed();
+  await call.commit({ kind: "feed-ack", items: [{ ...subscriber, cursor, failure }] });
   return NO_CONTENT();
 }

@@ -9,6 +9,7 @@ import { Permissions } from "../access/permissions.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
 import { leaderError, S3Error } from "../errors.ts";
+import { viaOf } from "../events/copies.ts";
 import { ok } from "../objects/attributes.ts";
 import { checkVersionId, targetVersion } from "../objects/object-read.ts";
 import type { S3Response } from "../request.ts";
@@ -85,6 +86,7 @@ function versionNamedBy(call: S3Call) {
     ...call.inBucket,
     key: call.key,
     versionId: checkVersionId(call.query.get("versionId")),
+    via: viaOf(call),
   };
 }
 

@@ -22,6 +22,7 @@ import type { S3Call } from "../call.ts";
 import { dataKeyOf, setEncryptionHeaders } from "../data/encryption.ts";
 import { type ObjectRange, prepareRead, responseBodyOf } from "../data/object-data.ts";
 import { S3Error } from "../errors.ts";
+import { objectHeadersForCopy } from "../events/copies.ts";
 import { lockHeaders } from "../lock/headers.ts";
 import { headerValue, parseS3Count, type S3Response } from "../request.ts";
 import {
@@ -147,6 +148,7 @@ function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<stri
     if (call.headers.get("x-amz-tagging-directive") === "ACCESS")
       headers["x-amz-tagging"] = taggingText(version.tags);
   }
+  Object.assign(headers, objectHeadersForCopy(call, version));
   if (version.isReduced) headers["x-amz-storage-class"] = storageClassOf(version);
   if (isCurrent) Object.assign(headers, expirationHeader(call, version));
   if (call.bucket.lock !== null) Object.assign(headers, lockHeaders(version, allows));

@@ -21,6 +21,7 @@ import { newDataKey, wrapDataKey, wrappingKeyFor } from "../data/encryption.ts";
 import { checkQuota, type StoredObject, storeData } from "../data/object-data.ts";
 import type { XmlListItem } from "../data/plans.ts";
 import { asS3Error, leaderError, S3Error } from "../errors.ts";
+import { viaOf } from "../events/copies.ts";
 import { checkKey, parseS3Count, type S3Response } from "../request.ts";
 import {
   attributesIn,
@@ -184,7 +185,7 @@ async function deleteAll(
     });
     const items = end < 0 ? rest : rest.slice(0, end);
     try {
-      const command = { ...call.inBucket, items, bypasses, agreedMs: null };
+      const command = { ...call.inBucket, items, bypasses, agreedMs: null, via: viaOf(call) };
       results.push(...(await call.commit({ kind: "delete", ...command })).items);
     } catch (thrown) {
       // Once some keys are deleted, the request as a whole can no longer be refused.
@@ -231,7 +232,14 @@ export async function deleteObjects(call: S3Call): Promise<S3Response> {
 
 async function setTags(call: S3Call, tags: NameValues): Promise<void> {
   const versionId = checkVersionId(call.query.get("versionId"));
-  await call.commit({ kind: "tag", ...call.inBucket, key: call.key, versionId, tags });
+  await call.commit({
+    kind: "tag",
+    ...call.inBucket,
+    key: call.key,
+    versionId,
+    tags,
+    via: viaOf(call),
+  });
 }
 
 export async function putObjectTagging(call: S3Call): Promise<S3Response> {

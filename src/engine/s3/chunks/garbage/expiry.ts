@@ -178,6 +178,7 @@ function* expireVersions(
     while (items.length > 0) {
       const done = yield* clock.commit({
         kind: "delete",
+        via: null,
         by: "",
         bucket: name,
         bucketId,

@@ -1,0 +1,74 @@
+/**
+ * The client of a named subscription to a bucket's changes (docs/design/changes.md).
+ */
+import { fromUtf8 } from "../../base/bytes.ts";
+import { FAILURE_LENGTH_MAX, type Subscriber } from "../../s3/feed/schema.ts";
+import { HttpRefusal, rejectHtmlBody } from "../retry.ts";
+import type { S3Client } from "../s3.ts";
+
+/** Below the minute after which proxies commonly end a silent request. */
+const WAIT_S = 20;
+
+export type ChangePage = {
+  readonly changes: readonly { readonly key: string; readonly via: readonly string[] }[];
+  /** Changes are missing, so everything must be compared. */
+  readonly hasGap: boolean;
+  /** The position after this page. */
+  readonly position: string;
+};
+
+type CopyPurpose = NonNullable<Subscriber["copy"]>;
+
+export const hasS3Code = (error: unknown, ...codes: readonly string[]): boolean =>
+  error instanceof HttpRefusal && codes.includes(error.answer.s3Code ?? "");
+
+export class Subscription {
+  readonly name: string;
+  private readonly client: S3Client;
+  private readonly bucket: string;
+  /** Set once this process has taken the subscription. */
+  private reader: string | null = null;
+
+  constructor(client: S3Client, bucket: string, name: string) {
+    this.client = client;
+    this.bucket = bucket;
+    this.name = name;
+  }
+
+  /** Creates the subscription, or takes it over from an earlier process. */
+  async take(purpose: CopyPurpose): Promise<void> {
+    await this.send("PUT", purpose);
+    this.reader = purpose.reader;
+  }
+
+  /** Waits a while for the changes after `from`, or after the stored cursor. */
+  async read(from: string | null): Promise<ChangePage> {
+    const query = { wait: String(WAIT_S), from };
+    return JSON.parse(fromUtf8(rejectHtmlBody(await this.send("GET", query, 1_000 * WAIT_S))));
+  }
+
+  /** Stores the cursor, unless `position` is null, and the reason why it is held up. */
+  async acknowledge(position: string | null, failure: string): Promise<void> {
+    await this.send("POST", {
+      position,
+      failure: failure.slice(0, FAILURE_LENGTH_MAX).toWellFormed(),
+    });
+  }
+
+  async delete(): Promise<void> {
+    await this.send("DELETE", {});
+  }
+
+  private send(
+    method: string,
+    given: Readonly<Record<string, string | null>>,
+    workMs = 0,
+  ): Promise<Uint8Array> {
+    const all = { "cairn-subscription": this.name, reader: this.reader, ...given };
+    // A gateway refuses an unknown parameter without a value.
+    const query = Object.fromEntries(
+      Object.entries(all).flatMap(([name, value]) => (value ? [[name, value]] : [])),
+    );
+    return this.client.bytes({ method, path: this.bucket, query, workMs });
+  }
+}

@@ -1,0 +1,52 @@
+/** `cairn s3 sync --watch` and `s3 unwatch` on a real node, which is also the other store. */
+import { expect, test } from "bun:test";
+import { eventually } from "../../cluster/eventually.ts";
+import { UpBench } from "../../node/up-bench.ts";
+import { clientOf, MIB, ODD_KEY, objectsOf, putInParts, startS3 } from "../import/stores.ts";
+
+test("a watched copy follows a prefix, goes on after a stop, and ends with its subscription", async () => {
+  await using bench = await UpBench.open();
+  const { nodes, s3: key } = (await bench.up("--nodes", "1", "--no-merge")).ready;
+  const url = nodes[0].s3;
+  const sdk = clientOf(url, key.accessKey, key.secretKey);
+  const env = { AWS_ACCESS_KEY_ID: key.accessKey, AWS_SECRET_ACCESS_KEY: key.secretKey };
+  const s3 = (...words: string[]) => startS3(bench, env, ...words);
+  const line = ["sync", "s3://docs/in", `${url}/site`, "--watch", "--delete", "--exclude", "*.tmp"];
+  for (const Bucket of ["docs", "site"]) await sdk.createBucket({ Bucket });
+  const put = (Key: string, more = {}) =>
+    sdk.putObject({ Bucket: "docs", Key, Body: Key, ...more });
+  const isEqual = async () => {
+    const wanted = (await objectsOf(sdk, "docs"))
+      .filter(({ Key }) => /^in\/.*(?<!\.tmp)$/.test(Key))
+      .map((each) => ({ ...each, Key: each.Key.slice(3) }));
+    return Bun.deepEquals(wanted, await objectsOf(sdk, "site").catch(() => null));
+  };
+
+  for (const Key of ["in/old", "in/gone", "in/a.tmp", "outside"]) await put(Key);
+  const first = s3(...line);
+  await using _ = first.child;
+  await eventually(isEqual, Boolean);
+  await put(`in/${ODD_KEY}`, { ServerSideEncryption: "AES256", Tagging: "a=b" });
+  await put("in/old", { Metadata: { only: "this is new" } });
+  await putInParts(sdk, { Bucket: "docs", Key: "in/parts" }, [5 * MIB, 1]);
+  await eventually(isEqual, Boolean);
+  first.child.kill("SIGTERM");
+  const [, name] = /s3 unwatch docs (\S+)`/.exec((await first).stderr);
+
+  await sdk.deleteObject({ Bucket: "docs", Key: "in/gone" });
+  await sdk.deleteObjectTagging({ Bucket: "docs", Key: `in/${ODD_KEY}` });
+  expect((await s3("status")).stdout).toMatch(new RegExp(`${name} +subscription +docs +\\d`));
+  const second = s3(...line);
+  await using __ = second.child;
+  await eventually(isEqual, Boolean);
+  expect((await s3("unwatch", "docs", name)).status).toBe(0);
+  const { status, stdout, stderr } = await second;
+  expect(status).toBe(5);
+  expect(stderr).toContain(`the subscription ${name} was deleted`);
+  expect(stdout).toContain(`deleted ${url}/site/gone`);
+
+  const { stdout: unit } = await s3("sync", "s3://docs", `${url}/site/100%`, "--unit");
+  expect(unit).toMatch(/^ExecStart=.* s3 sync --watch --cluster \S+ "s3:\/\/docs" ".*100%%"$/m);
+  for (const target of [`${url}/docs`, bench.folder])
+    expect((await s3("sync", "s3://docs", target, "--watch")).status).toBe(2);
+}, 120_000);
