@@ -187,7 +187,7 @@ async function mustExist(client: S3Client, bucket: string): Promise<void> {
       `${client.url} has no bucket ${name}; create it there first`,
     );
   const advice = `\`cairn s3 bucket create ${name}\` makes it`;
-  throw new EngineError("NOT_FOUND", `there is no bucket ${name}; ${advice}`);
+  throw new EngineError("NOT_FOUND", `NoSuchBucket: there is no bucket ${name}; ${advice}`);
 }
 
 async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
