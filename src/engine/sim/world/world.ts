@@ -1,24 +1,23 @@
 /**
  * The simulated driver (docs/design/simulator.md). It runs cores by the duties of `base/effects.ts`
- * (`stepper.ts`, `writes.ts`), in virtual time, on simulated disks and links. All randomness comes
- * from one seeded generator, so a seed determines a run. A node's processes (a daemon, a register,
- * one-shot steps) share its disk, as real ones share a directory. Never reads a clock or inspects a
- * message: bodies pass through the wire codec as bytes.
+ * (`dispatcher.ts`, `stepper.ts`, `writes.ts`), in virtual time, on simulated disks and links. All
+ * randomness comes from one seeded generator, so a seed determines a run. A node's processes (a
+ * daemon, a register, one-shot steps) share its disk, as real ones share a directory. Never reads a
+ * clock or inspects a message: bodies pass through the wire codec as bytes.
  */
 
 import type { Core, EventBody } from "../../base/effects.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
-import { BrokenInvariant, invariant, unreachable } from "../../base/invariant.ts";
+import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import { type Prng, prng } from "../../base/prng.ts";
-import { Agenda, type AgendaEntry } from "./agenda.ts";
+import { Agenda } from "./agenda.ts";
 import type { AnyWorld, Violation } from "./any-world.ts";
 import { type LineKind, NO_CAUSE } from "./causes.ts";
-import { postponeTimers } from "./clocks.ts";
 import { FrameTransport, type WireCodec } from "./courier.ts";
-import { nextRunMs } from "./cpu-share.ts";
 import { CrashPoints } from "./crash-points.ts";
 import { describeBody } from "./describe.ts";
+import { Dispatcher } from "./dispatcher.ts";
 import { type Frame, type LinkFaults, Network, PERFECT_LINK } from "./network.ts";
 import { NodeTable } from "./node-table.ts";
 import {
@@ -64,8 +63,6 @@ export type WorldOptions<In, Ans, Send, Reply> = {
 
 /** Virtual time starts at 2025-01-01T00:00:00Z. */
 const EPOCH_MS = 1_735_689_600_000;
-/** The number that each kind of event contributes to the trace hash. */
-const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5, task: 6 } as const;
 
 export class World<In, Ans, Send = In, Reply = Ans>
   extends NodeTable<In, Ans, Send, Reply>
@@ -111,8 +108,8 @@ export class World<In, Ans, Send = In, Reply = Ans>
   readonly courier: FrameTransport<In, Ans, Send, Reply>;
   readonly writes: WriteScheduler<In, Ans, Send, Reply>;
   readonly stepper: Stepper<In, Ans, Send, Reply>;
+  private readonly dispatcher: Dispatcher<In, Ans, Send, Reply>;
   private readonly alivePerId = new Map<number, Process<In, Ans, Send, Reply>>();
-  private readonly parked: { atMs: number; item: AgendaItem<In, Ans> }[] = [];
   private lastProcessId = 0;
 
   constructor(options: WorldOptions<In, Ans, Send, Reply>) {
@@ -133,6 +130,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.courier = new FrameTransport(this, this.options);
     this.writes = new WriteScheduler(this, this.options);
     this.stepper = new Stepper(this, this.options);
+    this.dispatcher = new Dispatcher(this, this.options);
   }
 
   /** Adds an invariant check, which runs after those that were added before it. */
@@ -271,7 +269,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.countSleep(id);
     node.suspendedAtMs = null;
     node.paused = false;
-    this.unparkAll();
+    this.dispatcher.unparkAll();
   }
 
   /** Postpones a suspended node's timers by its sleep so far. A timer that is set now waits only for the rest. */
@@ -280,7 +278,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     if (node.suspendedAtMs === null) return;
     const sleptMs = this.nowMs - node.suspendedAtMs;
     for (const process of sleptMs > 0 ? this.live() : [])
-      if (process.node === id) postponeTimers(process, sleptMs, this.agenda, this.parked);
+      if (process.node === id) this.dispatcher.postponeTimersOf(process, sleptMs);
     node.sleptMs += sleptMs;
     node.suspendedAtMs = this.nowMs;
   }
@@ -294,23 +292,11 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Freezes the node's process of this name, including later instances. Null unfreezes it. */
   setStuckProcess(id: NodeId, name: string | null): void {
     this.node(id).stuckProcess = name;
-    this.unparkAll();
-  }
-
-  private unparkAll(): void {
-    for (const { atMs, item } of this.parked.splice(0)) this.reschedule(atMs, item);
-  }
-
-  private reschedule(atMs: number, item: AgendaItem<In, Ans>): void {
-    const afterMs = Math.max(0, atMs - this.nowMs);
-    if (item.kind === "frame") this.courier.launch(item.frame, afterMs);
-    else this.agenda.push(afterMs, item);
+    this.dispatcher.unparkAll();
   }
 
   unpark(frame: Frame): boolean {
-    const at = this.parked.findIndex(({ item }) => item.kind === "frame" && item.frame === frame);
-    if (at !== -1) this.parked.splice(at, 1);
-    return at !== -1;
+    return this.dispatcher.unpark(frame);
   }
 
   /** Requests one crash at this point. */
@@ -342,14 +328,14 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   /** Runs the next event. Returns false if none is due before `endMs`. */
   step(endMs = Number.POSITIVE_INFINITY): boolean {
-    const entry = this.due();
+    const entry = this.dispatcher.due();
     if (entry === undefined || entry.atMs >= endMs) return false;
     this.guard?.();
     this.beforeEvent?.();
     const { causes } = this.trace;
     const outside = causes.current;
-    this.pop(entry);
-    this.take(entry.what);
+    this.dispatcher.pop(entry);
+    this.dispatcher.take(entry.what);
     this.trace.recordAnswers();
     for (const listener of this.afterEvent) listener();
     this.runCheck();
@@ -358,20 +344,13 @@ export class World<In, Ans, Send = In, Reply = Ans>
     return true;
   }
 
-  private pop({ atMs, what }: AgendaEntry<AgendaItem<In, Ans>>): void {
-    this.agenda.pop();
-    this.agenda.moveTo(atMs);
-    this.eventCount++;
-    this.trace.fold((ITEM_CODES[what.kind] << 24) ^ atMs);
-  }
-
   /** The virtual time of the next event, or null. */
   nextMs(): number | null {
-    return this.due()?.atMs ?? null;
+    return this.dispatcher.due()?.atMs ?? null;
   }
 
   nextFrame(): Frame | null {
-    const item = this.due()?.what;
+    const item = this.dispatcher.due()?.what;
     return item?.kind === "frame" ? item.frame : null;
   }
 
@@ -406,138 +385,6 @@ export class World<In, Ans, Send = In, Reply = Ans>
     return [...this.live()].flatMap((process) =>
       [...process.timers].map(([timer, { atMs }]) => ({ owner: labelOf(process), timer, atMs })),
     );
-  }
-
-  // Event delivery
-
-  /** A frame reaches its process, or finds nobody. */
-  private arrive(frame: Frame): void {
-    const target = this.courier.land(frame);
-    if (target === null) return;
-    const { client, server, requestId } = frame;
-    if (frame.toward === "server") for (const listener of this.onCall) listener(frame);
-    if (frame.toward === "client")
-      this.stepper.deliver(target, {
-        kind: "message",
-        from: server,
-        requestId,
-        body: this.courier.decodeAnswer(frame),
-      });
-    else
-      this.stepper.deliver(
-        target,
-        registerRequest(
-          target,
-          { kind: "process", client, server, requestId },
-          frame.from,
-          this.courier.decodeRequest(frame),
-        ),
-      );
-  }
-
-  /**
-   * The next live entry. Stale entries before it are dropped, and those of paused nodes are parked.
-   */
-  private due(): AgendaEntry<AgendaItem<In, Ans>> | undefined {
-    for (let entry = this.agenda.peek(); entry !== undefined; entry = this.agenda.peek()) {
-      if (!this.isStale(entry.what) && !this.park(entry.atMs, entry.what)) return entry;
-      this.agenda.pop();
-    }
-    return undefined;
-  }
-
-  private take(item: AgendaItem<In, Ans>): void {
-    if (item.kind === "frame") {
-      this.arrive(item.frame);
-      return;
-    }
-    if (item.kind === "task") {
-      this.trace.causes.current = item.cause;
-      this.trace.recordAsCause(item.line);
-      item.work();
-      return;
-    }
-    const process = this.alive(item.process);
-    invariant(process !== null, "stale items were passed over");
-    this.trace.fold(process.id);
-    if (item.kind !== "flush") this.trace.causes.current = item.cause;
-    switch (item.kind) {
-      case "event":
-        this.deliverTogether(process, item.event);
-        return;
-      case "timer":
-        process.timers.delete(item.timer);
-        if (this.trace.recording)
-          this.trace.recordAsCause(`${labelOf(process)}: timer ${item.timer}`);
-        this.stepper.deliver(process, { kind: "timer", timer: item.timer });
-        return;
-      case "flush":
-        this.writes.flush(process, item.queue);
-        return;
-      case "lost":
-        this.trace.recordAsCause(`${labelOf(process)}: lost the link to ${item.peer}`);
-        this.stepper.deliver(process, { kind: "lost", peer: item.peer });
-        return;
-      default:
-        unreachable(item);
-    }
-  }
-
-  /**
-   * Duty 11: joinable requests that arrive at the same moment are stepped together, with nothing in
-   * between.
-   */
-  private deliverTogether(process: Process<In, Ans, Send, Reply>, first: EventBody<In, Ans>): void {
-    let event: EventBody<In, Ans> | null = first;
-    while (event !== null && process.end === null) {
-      const next: EventBody<In, Ans> | null = this.joins(event) ? this.takeJoining(process) : null;
-      this.stepper.deliver(
-        process,
-        next !== null && event.kind === "request" ? { ...event, more: true } : event,
-      );
-      event = next;
-    }
-  }
-
-  /** Takes the next due item if it is a joinable request to this process at this moment. */
-  private takeJoining(process: Process<In, Ans, Send, Reply>): EventBody<In, Ans> | null {
-    const entry = this.due();
-    if (
-      entry?.atMs !== this.nowMs ||
-      entry.what.kind !== "event" ||
-      entry.what.process !== process.id ||
-      !this.joins(entry.what.event)
-    )
-      return null;
-    this.pop(entry);
-    return entry.what.event;
-  }
-
-  private joins(event: EventBody<In, Ans>): boolean {
-    return event.kind === "request" && this.options.joins(event.body);
-  }
-
-  /** An item of a process that ended, or a timer that was disarmed or replaced. */
-  private isStale(item: AgendaItem<In, Ans>): boolean {
-    if (item.kind === "frame" || item.process === null) return false;
-    const process = this.alive(item.process);
-    return (
-      process === null ||
-      (item.kind === "timer" && process.timers.get(item.timer)?.armed !== item.armed)
-    );
-  }
-
-  /** Holds back an event whose node is paused or has used up its CPU share. Returns whether it did. */
-  private park(atMs: number, item: AgendaItem<In, Ans>): boolean {
-    const process =
-      item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process ?? 0);
-    if (process === null) return false;
-    const { id, paused, cpuPercent, stuckProcess } = this.node(process.node);
-    const isFrozen = paused || process.name === stuckProcess;
-    const runMs = cpuPercent === 100 ? atMs : nextRunMs(id, cpuPercent, atMs);
-    if (isFrozen) this.parked.push({ atMs, item });
-    else if (runMs > atMs) this.reschedule(runMs, item);
-    return isFrozen || runMs > atMs;
   }
 
   private runCheck(): void {
