@@ -12,7 +12,7 @@ import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
 import { PaxosCluster } from "../paxos/world.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
-import { bucketRef, NO_ATTRIBUTES } from "../s3/clients.ts";
+import { bucketRef, NO_ATTRIBUTES } from "../s3/command-parts.ts";
 import { failureCodeOf, outcomeText } from "../s3/replies.ts";
 import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";

@@ -5,8 +5,7 @@
  *   S-cut     a PUT whose client hung up is never visible
  *   S-order   a GET sees every write that was acknowledged before it began, or a later one
  *   S-own     a node acknowledges a write only when its own replica has it
- *   S-copy    no write to its source lies between the version that a copy read and the copy
- *   S-once    a key that is only written with If-None-Match, and never deleted, has one winner
+ * `histories.ts` checks S-copy and S-once.
  */
 
 import { joinBytes } from "../../base/bytes.ts";
@@ -17,25 +16,19 @@ import { escapeLine } from "../../base/text.ts";
 import { type Task, until } from "../../host/task.ts";
 import { ciphertextSpan } from "../../s3/api/data/cipher.ts";
 import { auditHash } from "../../s3/audit/record.ts";
-import { auditOf } from "../../s3/audit/trail.ts";
 import { awaitFreshness, type Consistency, commit } from "../../s3/chunks/deps.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
-import type { PendingWrite } from "../../s3/chunks/pending.ts";
-import type { ChunkMover } from "../../s3/chunks/transfer/mover.ts";
 import { chunkSpans, readManifestParts } from "../../s3/chunks/transfer/reader.ts";
 import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
 import { listObjects } from "../../s3/metadata/listing.ts";
 import { PartList } from "../../s3/metadata/manifest.ts";
 import { findVersion, inlineDataOf } from "../../s3/metadata/objects.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
-import type { Chunk } from "../../s3/metadata/schema.ts";
 import {
   type Digest,
   decodeHead,
   isInline,
-  keyParts,
   partRow,
-  prefixes,
   rowKeys,
   type S3Part,
   stampText,
@@ -43,7 +36,8 @@ import {
 } from "../../s3/metadata/schema.ts";
 import type { CommitResult } from "../../s3/metadata/service.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
-import type { SimS3Host } from "./node.ts";
+import { bucketRef, bucketsIn, isAuditedBucket, NO_ATTRIBUTES } from "./command-parts.ts";
+import { KeyHistories, type KeyHistory } from "./histories.ts";
 import {
   CONNECTION_REFUSED,
   commitReply,
@@ -53,46 +47,10 @@ import {
   type S3Reply,
   type SimS3Request,
 } from "./replies.ts";
-
-type History = {
-  /** The commit stamp (position in the write order) of the key's newest acknowledged write or delete. */
-  stamp: number;
-  isDeleted: boolean;
-  /** Deletes that were sent and not acknowledged. They may take effect at any time. */
-  openDeletes: number;
-  /** Whether the key got any write other than a PUT with If-None-Match. */
-  isMixed: boolean;
-  winners: number;
-  /** The stamps of all acknowledged writes and deletes. */
-  readonly stamps: number[];
-  /** For each copy from this key, the commit stamps of the source version and of the copy. */
-  readonly copies: (readonly [number, number])[];
-};
+import { simHostOf, withMover, writeObjectData } from "./transfers.ts";
 
 type Data = Pick<CommandOf<"put">, "chunk" | "inline" | "digests">;
 
-export const NO_ATTRIBUTES = {
-  isReduced: false,
-  headers: [],
-  tags: [],
-  checksum: null,
-  acl: null,
-  encryption: null,
-  source: null,
-  inline: null,
-  digests: null,
-  retention: null,
-  isHeld: null,
-  agreedMs: null,
-} as const;
-export const EMPTY_OBJECT = {
-  ...NO_ATTRIBUTES,
-  etag: "",
-  conditions: null,
-  chunk: null,
-  ifMatch: null,
-  ifNoneMatch: null,
-} as const;
 const ENCRYPTED = "encrypted, and a world has no key";
 const LISTED_COUNT_MAX = 50;
 
@@ -103,7 +61,7 @@ export class S3Clients {
   readonly requests: SimS3Request[];
   /** S3 requests that each node has accepted. */
   readonly served: Map<NodeId, number>;
-  readonly histories = new Map<string, History>();
+  readonly histories: KeyHistories;
   /** The ID of the open upload for each key. */
   readonly uploads = new Map<string, number>();
   violation: string | null = null;
@@ -117,6 +75,7 @@ export class S3Clients {
     this.cluster = cluster;
     this.bucket = bucket;
     this.first = first ?? this;
+    this.histories = new KeyHistories(this.first);
     this.requests = first?.requests ?? [];
     this.served = first?.served ?? new Map();
     this.bodies = first?.bodies ?? new Map();
@@ -129,7 +88,7 @@ export class S3Clients {
     how: { cut?: number | null; isOnce?: boolean; onCommit?(etag: string): void } = {},
   ): SimS3Request {
     const { cut = null, isOnce = false } = how;
-    const history = this.historyOf(key);
+    const history = this.histories.of(key);
     history.isMixed ||= !isOnce;
     const ifNoneMatch = isOnce ? "*" : null;
     return this.request(via, `put ${this.nameOf(key)}`, (table) =>
@@ -142,7 +101,7 @@ export class S3Clients {
           const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES };
           return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
         },
-        (done) => this.written(key, done, isOnce),
+        (done) => this.histories.written(key, done.stamp, isOnce),
         table.inlineBytesMax(),
       ),
     );
@@ -198,7 +157,7 @@ export class S3Clients {
     number: number | null = null,
     origin: S3Clients = this,
   ): SimS3Request {
-    this.historyOf(key).isMixed = true;
+    this.histories.of(key).isMixed = true;
     const text = `copy ${origin.nameOf(from)} ${this.nameOf(key)}${number === null ? "" : ` part ${number}`}`;
     return this.request(via, text, (table) => this.copying(table, origin, from, key, number));
   }
@@ -215,7 +174,7 @@ export class S3Clients {
   }
 
   complete(via: NodeId, key: string): SimS3Request {
-    this.historyOf(key).isMixed = true;
+    this.histories.of(key).isMixed = true;
     const upload = this.uploads.get(key) ?? 0;
     return this.request(via, `upload ${this.nameOf(key)} complete`, (table) =>
       this.completing(table, key, upload),
@@ -235,7 +194,7 @@ export class S3Clients {
 
   remove(via: NodeId, key: string): SimS3Request {
     const { bucket } = this;
-    const history = this.historyOf(key);
+    const history = this.histories.of(key);
     history.isMixed = true;
     return this.request(via, `rm ${this.nameOf(key)}`, function* (table) {
       history.openDeletes++;
@@ -254,7 +213,7 @@ export class S3Clients {
   }
 
   get(via: NodeId, key: string, isLocal = false): SimS3Request {
-    const before = isLocal ? null : { ...this.historyOf(key) };
+    const before = isLocal ? null : { ...this.histories.of(key) };
     return this.request(
       via,
       `get ${this.nameOf(key)}`,
@@ -365,7 +324,7 @@ export class S3Clients {
         mode: mode ?? "local",
         minVersion: 0,
       });
-      const { mover } = nodeOf(table).lane;
+      const { mover } = simHostOf(table).lane;
       mover.transferCount++;
       try {
         return yield* work(table);
@@ -373,36 +332,6 @@ export class S3Clients {
         mover.transferCount--;
       }
     });
-  }
-
-  private historyOf(key: string): History {
-    const empty = {
-      stamp: 0,
-      isDeleted: true,
-      openDeletes: 0,
-      isMixed: false,
-      winners: 0,
-      stamps: [],
-      copies: [],
-    };
-    const history = this.histories.get(key) ?? empty;
-    this.histories.set(key, history);
-    return history;
-  }
-
-  private written(key: string, { stamp }: CommitResult, isOnce: boolean): void {
-    const history = this.historyOf(key);
-    if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: false });
-    history.stamps.push(stamp);
-    this.checkCopies(key);
-    if (isOnce && ++history.winners > 1 && !history.isMixed)
-      this.first.violation ??= `S-once two conditional writers of ${key} succeeded`;
-  }
-
-  private checkCopies(key: string): void {
-    const { stamps, copies } = this.historyOf(key);
-    if (copies.some(([read, own]) => stamps.some((stamp) => read < stamp && stamp < own)))
-      this.first.violation ??= `S-copy a replaced version of ${key} was copied`;
   }
 
   private *copying(
@@ -444,9 +373,8 @@ export class S3Clients {
           },
     );
     if (done.error === "") {
-      origin.historyOf(from).copies.push([version.stamp, done.stamp]);
-      origin.checkCopies(from);
-      if (number === null) this.written(key, done, false);
+      origin.histories.copied(from, version.stamp, done.stamp);
+      if (number === null) this.histories.written(key, done.stamp, false);
     }
     return commitReply(
       done,
@@ -465,13 +393,17 @@ export class S3Clients {
     const etag = `w${this.bodies.size + 1}`;
     const body = nextBytes(prng(this.bodies.size), size);
     this.bodies.set(etag, cut === null ? body : null);
-    const digests = isAudited(table, this.bucket) ? [{ size, sha256: auditHash(body) }] : null;
+    const digests = isAuditedBucket(table, this.bucket)
+      ? [{ size, sha256: auditHash(body) }]
+      : null;
     const pending = table.beginWrite();
     try {
       const inline = size > 0 && size <= inlineBytesMax ? body : null;
       const sent = body.subarray(0, inline === null ? (cut ?? size) : 0);
       const chunk =
-        sent.length === 0 ? null : yield* write(table, pending, sent, sent.length === size);
+        sent.length === 0
+          ? null
+          : yield* writeObjectData(table, pending, sent, sent.length === size);
       if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
       const done = yield* pending.commit(chunk, () => command(etag, { chunk, inline, digests }));
       if (done.error === "") stored(done);
@@ -511,7 +443,7 @@ export class S3Clients {
       size,
       sha256: auditHash(this.bodies.get(etag) ?? ""),
     });
-    const digests = isAudited(table, this.bucket) ? parts.map(digestOf) : null;
+    const digests = isAuditedBucket(table, this.bucket) ? parts.map(digestOf) : null;
     const done = yield* table.commit({
       kind: "complete",
       ...named,
@@ -521,14 +453,14 @@ export class S3Clients {
       digests,
       agreedMs: null,
     });
-    if (done.error === "") this.written(key, done, false);
+    if (done.error === "") this.histories.written(key, done.stamp, false);
     return commitReply(
       done,
       `200 etag ${etag}, committed in Paxos version ${versionOf(done.stamp)}`,
     );
   }
 
-  private *getting(table: S3Node, key: string, before: History | null): Task<S3Reply> {
+  private *getting(table: S3Node, key: string, before: KeyHistory | null): Task<S3Reply> {
     const { deps } = table;
     const { version, parts, inline } = deps.read((rows) => {
       const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
@@ -539,7 +471,7 @@ export class S3Clients {
       };
     });
     if (version === undefined) {
-      const now = this.historyOf(key);
+      const now = this.histories.of(key);
       const mayBeDeleted = before?.isDeleted || now.openDeletes > 0 || now.stamp !== before?.stamp;
       if (!mayBeDeleted) this.first.violation ??= `S-order ${key} is missing at ${deps.self}`;
       return NO_SUCH_KEY;
@@ -573,46 +505,4 @@ export class S3Clients {
       this.first.violation ??= `S-bytes ${deps.self} returned other bytes than ${etag} of ${key}`;
     return `200 etag ${etag}, ${size} bytes`;
   }
-}
-
-const nodeOf = ({ deps }: S3Node): SimS3Host => deps as SimS3Host;
-
-/** Runs a transfer on the main thread if the body is small, and otherwise on a worker thread, as a real node does. */
-function withMover<T>(table: S3Node, size: number, move: (mover: ChunkMover) => Task<T>): Task<T> {
-  const node = nodeOf(table);
-  return size <= node.smallBytesMax ? move(table.mover) : node.inLane(({ mover }) => move(mover));
-}
-
-/** Writes an object's data. Returns null if the data is not the whole body. */
-function* write(
-  table: S3Node,
-  pending: PendingWrite,
-  data: Uint8Array,
-  isWhole: boolean,
-): Task<Chunk | null> {
-  const opened = yield* pending.open();
-  return yield* withMover(table, data.length, function* (mover) {
-    const writer = mover.openWriter(opened);
-    let chunk: Chunk | null = null;
-    try {
-      yield* writer.write(data);
-      if (isWhole) chunk = yield* writer.finish();
-      return chunk;
-    } finally {
-      if (chunk === null) writer.abandon();
-    }
-  });
-}
-
-const isAudited = ({ deps }: S3Node, bucket: string): boolean =>
-  deps.read((rows) => auditOf(rows, bucketOf(rows, bucket).id)) !== null;
-
-export const bucketsIn = (rows: S3Rows): string[] =>
-  Array.from(rows.scan(prefixes.bucket), ({ key }) => keyParts.name(key));
-
-export function bucketRef(
-  { deps }: S3Node,
-  bucket = BUCKET,
-): { by: string; bucket: string; bucketId: number } {
-  return { by: "", bucket, bucketId: deps.read((rows) => bucketOf(rows, bucket)).id };
 }

@@ -24,7 +24,7 @@ import {
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
-import { EMPTY_OBJECT } from "./clients.ts";
+import { EMPTY_OBJECT } from "./command-parts.ts";
 import type { SimS3Request } from "./replies.ts";
 import { S3Sim } from "./simulation.ts";
 

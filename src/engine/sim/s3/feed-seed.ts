@@ -15,8 +15,8 @@ import { prefixes, stampText } from "../../s3/metadata/schema.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
-import { EMPTY_OBJECT } from "./clients.ts";
 import { bucketOf } from "./cluster.ts";
+import { EMPTY_OBJECT } from "./command-parts.ts";
 import { failureCodeOf, type SimS3Request } from "./replies.ts";
 import { FeedSim, SUBSCRIPTION, WEBHOOK_NAMES } from "./subscribers.ts";
 

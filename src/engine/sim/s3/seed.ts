@@ -256,7 +256,7 @@ function tidy(sim: S3Sim, byRounds: boolean): string | null {
   sim.wait(ids.map((id) => sim.scrub(id)));
   sim.wait(ids.map((id) => sim.expire(id)));
   sim.wait(ids.map((id) => (byRounds ? sim.round(id) : sim.collect(id))));
-  const gets = [...clients.histories.keys()].map((key, at) =>
+  const gets = [...clients.histories.byKey.keys()].map((key, at) =>
     clients.get(ids[at % ids.length] as NodeId, key),
   );
   sim.wait(gets);

@@ -11,8 +11,9 @@ import { newRepairReport } from "../../s3/chunks/repair/repair.ts";
 import { GC_QUEUE_FORMAT } from "../../s3/metadata/format.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
-import { bucketsIn, S3Clients } from "./clients.ts";
+import { S3Clients } from "./clients.ts";
 import { S3Cluster, type S3ClusterOptions } from "./cluster.ts";
+import { bucketsIn } from "./command-parts.ts";
 import { outcomeText, type SimS3Request } from "./replies.ts";
 
 /** Every request is answered within this time. */
