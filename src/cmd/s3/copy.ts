@@ -31,7 +31,8 @@ import {
   type Places,
   type TypedPlaces,
 } from "./places.ts";
-import { printWatchUnit, watchPlaces } from "./watch.ts";
+import { watchPlaces } from "./watch.ts";
+import { printWatchUnit } from "./watch-unit.ts";
 
 export type CopyVerb = "put" | "get" | "cp" | "mv" | "sync" | "mirror";
 export type CopyRequest = Places & {

@@ -35,6 +35,11 @@ import {
 } from "./places.ts";
 
 const WRITE_ERRORS = [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"];
+const STORE_HINTS = {
+  S3_DENIED:
+    "a URL's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; that of s3:// is CAIRN_S3_KEY if set, and `cairn s3 key list` shows its rights",
+  UNAVAILABLE: "check the address in the message; if it is this cluster's, see `cairn status`",
+};
 const COPY_HINTS = {
   S3_CONFLICT: "choose another name, or leave out --if-absent to replace it",
 };
@@ -193,7 +198,7 @@ const s3Sync: CommandSpec = {
   finishesUnread: true,
   summary: "Copy what is new or changed in a directory or prefix",
   details:
-    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a listing or a copy failed. Another store's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. With --watch, a restart goes on where it stopped, and `cairn status` shows the lag.",
+    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a listing or a copy failed. Another store's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. With --watch, a restart goes on where it stopped, and `cairn status` shows the lag. If two sites copy to each other, let both compare once before you add --delete.",
   args: [
     {
       name: "source",
@@ -212,6 +217,7 @@ const s3Sync: CommandSpec = {
     ...SHARED_OPTIONS,
   ],
   errors: WRITE_ERRORS,
+  hints: STORE_HINTS,
   examples: [
     "cairn s3 sync ./site s3://docs/site",
     "cairn s3 sync s3://docs ./docs --exclude '*.tmp' --delete --dry-run",

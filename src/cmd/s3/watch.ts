@@ -1,11 +1,9 @@
 /**
- * `cairn s3 sync --watch`, its systemd unit, and `cairn s3 unwatch`.
+ * `cairn s3 sync --watch` and `cairn s3 unwatch`.
  */
-import { userInfo } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized } from "../../engine/base/text.ts";
-import { resolveCluster } from "../../engine/client/cluster.ts";
 import { BucketSide } from "../../engine/client/copier/bucket.ts";
 import type { CopyEvent } from "../../engine/client/copier/copier.ts";
 import { OtherStore } from "../../engine/client/other-store.ts";
@@ -14,11 +12,9 @@ import type { S3Client } from "../../engine/client/s3.ts";
 import type { PairPlan, WatchedPlace } from "../../engine/client/watch/pair.ts";
 import { hasS3Code, Subscription } from "../../engine/client/watch/subscription.ts";
 import { Watch, type WatchNews, type WatchPlan } from "../../engine/client/watch/watch.ts";
-import { selfCommand } from "../../engine/node/os/self.ts";
 import { BUCKET_HEADER, PEER_HEADER } from "../../engine/s3/feed/copies.ts";
 import { retryPolicyOf, slowWorkReporter } from "../cli/long-work.ts";
 import { type AnyContext, command } from "../cli/spec.ts";
-import { quoteUnitWord } from "../node/unit.ts";
 import {
   escapeLine,
   findS3Access,
@@ -31,7 +27,6 @@ import {
 import { resultOf } from "./copy-output.ts";
 import { type BucketPlace, folderOf, inOtherStore } from "./places.ts";
 
-const ENV_FILE = "/etc/cairn/sync.env";
 /** A stop waits this long to store the cursor. Without that, the next start repeats a second's changes. */
 const LAST_ACK_MS = 2_000;
 /** The most failing names whose last message is remembered, so that it is not printed again. */
@@ -56,7 +51,7 @@ export type WatchRequest = Pick<WatchPlan, "filter" | "keeps" | "deletesExtra" |
 };
 
 /** Names the subscription after its target, which `cairn status` then shows. */
-function subscriptionName({ from, to }: Pick<WatchRequest, "from" | "to">): string {
+export function subscriptionName({ from, to }: Pick<WatchRequest, "from" | "to">): string {
   const places = JSON.stringify([folderOf(from).prefix, to.store ?? null, folderOf(to)]);
   const host = to.store?.replace(/^\w+:\/\//, "").concat("-") ?? "";
   const shown = `${host}${to.bucket}`.replace(/[^\w.-]+/g, "-").slice(0, 48);
@@ -99,7 +94,13 @@ export async function watchPlaces(ctx: AnyContext, request: WatchRequest): Promi
     ...{ ...request, source, target, subscription, terms, signal, clock: REAL_CLOCK },
     ...{ retry: retryPolicyOf(ctx), report: reporter(ctx, source, target), tell: teller(ctx) },
   });
-  await watch.subscribe();
+  await watch.subscribe().catch((error: unknown) => {
+    if (!(error instanceof EngineError) || error.code !== "S3_DENIED") throw error;
+    throw new EngineError(
+      "S3_DENIED",
+      `${error.message} --watch needs the right a on the source, and l on the target`,
+    );
+  });
   const bucket = from.store === undefined ? from.bucket : `${from.store}/${from.bucket}`;
   const isQuiet = ctx.options["quiet"] === true;
   if (!isQuiet)
@@ -155,44 +156,6 @@ function teller({ logLine, options }: AnyContext): WatchPlan["tell"] {
     const failing = news.failing > 0 ? `, of which ${news.failing} are still to be copied` : "";
     logLine(`compared ${pluralized(news.found, "object")}${failing}; following the changes`);
   };
-}
-
-/** Prints the unit that runs the typed line without `--unit`. */
-export async function printWatchUnit(
-  ctx: AnyContext,
-  places: Pick<WatchRequest, "from" | "to">,
-): Promise<void> {
-  const name = `cairn-${subscriptionName(places)}.service`;
-  const cluster = ctx.given.some(({ name }) => name === "cluster")
-    ? []
-    : ["--cluster", (await resolveCluster(ctx.cluster)).name];
-  const typed = ctx.words.filter((word) => !["--unit", "--units", "--json"].includes(word));
-  const watch = ctx.options["watch"] === true ? [] : ["--watch"];
-  const words = selfCommand(...typed.toSpliced(2, 0, ...watch, ...cluster));
-  const unit = `[Unit]
-Description=Cairn copy of the bucket ${places.from.bucket.replace(/[^\w.-]/g, "-")}
-Wants=network-online.target
-After=network-online.target cairn.service
-
-[Service]
-User=${userInfo().uid}
-# Holds AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY of the other store.
-EnvironmentFile=-${ENV_FILE}
-ExecStart=:${words.map(quoteUnitWord).join(" ")}
-Restart=on-failure
-RestartSec=10
-# 2 is a wrong option. 5 means that the subscription was deleted or taken over. 143 is a clean stop on SIGTERM.
-RestartPreventExitStatus=2 5
-SuccessExitStatus=143
-NoNewPrivileges=yes
-
-[Install]
-WantedBy=multi-user.target
-`;
-  await ctx.answer({ name, unit }, unit);
-  ctx.logLine(
-    `save this as /etc/systemd/system/${name}, put the other store's key into ${ENV_FILE} with mode 600, and enable the unit`,
-  );
 }
 
 export const s3Unwatch = command({

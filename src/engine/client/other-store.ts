@@ -15,6 +15,7 @@ export class OtherStore extends S3Client {
   readonly accessKey: string;
   private readonly sessionToken: string | null;
   private readonly hasBucketInHost: boolean;
+  private keepsLeadingSlash: boolean | null = null;
 
   /** `bucket` replaces `{bucket}` in the host name. Throws BAD_OPTION if the environment has no key. */
   constructor(url: string, bucket: string, idleMs: number) {
@@ -33,6 +34,35 @@ export class OtherStore extends S3Client {
     const token = this.sessionToken === null ? {} : { "x-amz-security-token": this.sessionToken };
     const path = this.hasBucketInHost ? request.path.replace(/^[^/]*\/?/, "") : request.path;
     return super.sign({ ...request, path, headers: { ...request.headers, ...token } });
+  }
+
+  /** Refuses to write a key with a leading slash to a store that would take it for the key without. */
+  override async send(request: S3ClientRequest): ReturnType<S3Client["send"]> {
+    const [, bucket] = /^([^/]+)\/\//.exec(request.path) ?? [];
+    if (bucket !== undefined && !["GET", "HEAD"].includes(request.method)) {
+      this.keepsLeadingSlash ??= await this.takesSlashAsKey(bucket);
+      if (!this.keepsLeadingSlash)
+        throw new EngineError(
+          "FAILED",
+          `${this.subjectOf(request.path)}the store drops a key's leading slash, so this would change another object`,
+        );
+    }
+    return super.send(request);
+  }
+
+  /** A store that drops the slash answers for the bucket, or refuses the request. */
+  private takesSlashAsKey(bucket: string): Promise<boolean> {
+    return this.headersOf({ method: "HEAD", path: `${bucket}//` }).then(
+      ({ etag }) => etag !== undefined,
+      (error: unknown) => {
+        if (error instanceof HttpRefusal && !isTransient(error)) return error.answer.status === 404;
+        throw error;
+      },
+    );
+  }
+
+  protected override subjectOf(path: string): string {
+    return `${JSON.stringify(`${this.url}/${path}`)}: `;
   }
 
   override xml(request: S3ClientRequest, root: string): Promise<XmlElement> {

@@ -189,7 +189,8 @@ export class S3Client {
     });
     const status = response.statusCode ?? 0;
     if (status < 300) return response;
-    throw refusal(params, response, await this.document(response, "Error").catch(() => null));
+    const error = await this.document(response, "Error").catch(() => null);
+    throw refusal(params.method, this.subjectOf(params.path), response, error);
   }
 
   /** Streams a response's body. Throws UNAVAILABLE if it is cut short. */
@@ -210,13 +211,19 @@ export class S3Client {
   async xml(request: S3ClientRequest, root: string): Promise<XmlElement> {
     const response = await this.send(request);
     const found = await this.document(response, root, "Error");
-    if (found.name === "Error") throw refusal(request, response, found);
+    if (found.name === "Error")
+      throw refusal(request.method, this.subjectOf(request.path), response, found);
     return found;
   }
 
   /** Sends a request and returns the whole body, whose size is limited. */
   async bytes(request: S3ClientRequest): Promise<Uint8Array> {
     return this.whole(await this.send(request));
+  }
+
+  /** How the message of a refusal begins. */
+  protected subjectOf(path: string): string {
+    return path === "" ? "" : `${JSON.stringify(path)}: `;
   }
 
   protected tls(): Promise<object> {
@@ -253,7 +260,8 @@ export class S3Client {
 }
 
 function refusal(
-  { method, path }: S3ClientRequest,
+  method: string,
+  subject: string,
   response: IncomingMessage,
   error: XmlElement | null,
 ): HttpRefusal {
@@ -263,13 +271,12 @@ function refusal(
   const message = error?.text("Message");
   const bare = (method === "HEAD" && HEAD_REASONS[status]) || `HTTP ${status}`;
   const detail = error === null ? bare : `${s3Code}: ${message}`;
-  const named = path === "" ? "" : `${JSON.stringify(path)}: `;
   const reason = reasonOfRefusal(s3Code, message ?? "");
   const code =
     s3Code === "QuotaExceeded" ? "S3_QUOTA" : reason === "locked" ? "S3_LOCKED" : CODES[status];
   const retryAfterMs = retryAfterMsOf((name) => headers[name]);
   return new HttpRefusal(
-    { code: code ?? "FAILED", message: named + detail },
+    { code: code ?? "FAILED", message: subject + detail },
     { status, retryAfterMs, s3Code, reason },
   );
 }

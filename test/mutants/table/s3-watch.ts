@@ -22,7 +22,7 @@ export const watchMutants: readonly Mutant[] = [
   ]),
   bug("empty-source-deletes", "nothing is deleted", ["if («found > 0») for", "true"]),
   bug("echo-followed", "a late echo", ["«!this.pair.isEcho(name, via)»", "true"]),
-  bug("echo-compared", "a comparison spares", ["(«isEcho && via === null»)", "false"]),
+  bug("echo-compared", "a comparison spares", ["«each.key === key» && !each.via", "false"]),
   bug("unsent-deleted", "a comparison spares", ["if («this.isUnsent(has)») throw", "false"]),
   bug("earlier-write-wins", "two concurrent writes", ["«!isLater(wants, has)»", "false"]),
   bug("no-condition", "during a copy", [

@@ -1,6 +1,9 @@
 /** `cairn s3 sync --watch` and `s3 unwatch` on a real node, which is also the other store. */
+
 import { expect, test } from "bun:test";
+import { OtherStore } from "../../../src/engine/client/other-store.ts";
 import { eventually } from "../../cluster/eventually.ts";
+import { PASSWORD, startMinio, USER } from "../../interop/minio.ts";
 import { UpBench } from "../../node/up-bench.ts";
 import { clientOf, MIB, ODD_KEY, objectsOf, putInParts, startS3 } from "../import/stores.ts";
 
@@ -27,6 +30,7 @@ test("a watched copy follows a prefix, goes on after a stop, and ends with its s
   await using _ = first.child;
   await eventually(isEqual, Boolean);
   await put(`in/${ODD_KEY}`, { ServerSideEncryption: "AES256", Tagging: "a=b" });
+  await put("in//slash");
   await put("in/old", { Metadata: { only: "this is new" } });
   await putInParts(sdk, { Bucket: "docs", Key: "in/parts" }, [5 * MIB, 1]);
   await eventually(isEqual, Boolean);
@@ -47,6 +51,24 @@ test("a watched copy follows a prefix, goes on after a stop, and ends with its s
 
   const { stdout: unit } = await s3("sync", "s3://docs", `${url}/site/100%`, "--unit");
   expect(unit).toMatch(/^ExecStart=.* s3 sync --watch --cluster \S+ "s3:\/\/docs" ".*100%%"$/m);
+  expect(unit).toMatch(/^# Sets AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY\.\nEnvironmentFile=\//m);
   for (const target of [`${url}/docs`, bench.folder])
     expect((await s3("sync", "s3://docs", target, "--watch")).status).toBe(2);
 }, 120_000);
+
+test.skipIf(!Bun.which("minio"))(
+  "a key with a leading slash replaces no other object of a MinIO",
+  async () => {
+    await using bench = await UpBench.open();
+    await using minio = await startMinio(bench.folder);
+    const env = { AWS_ACCESS_KEY_ID: USER, AWS_SECRET_ACCESS_KEY: PASSWORD };
+    Object.assign(process.env, env);
+    const client = new OtherStore(minio.endpoint, "docs", 60_000);
+    for (const path of ["docs", "docs/report"]) await client.headersOf({ method: "PUT", path });
+    for (const method of ["PUT", "DELETE"])
+      await expect(client.headersOf({ method, path: "docs//report" })).rejects.toThrow(
+        "leading slash",
+      );
+  },
+  120_000,
+);

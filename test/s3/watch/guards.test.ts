@@ -137,6 +137,33 @@ test("a comparison spares what the other direction has not sent, and brings back
   expect([await b.read("unsent"), await b.read("deleted")]).toEqual(["1#", null]);
 });
 
+test("an object goes back to where it came from after an undo, or if it was lost there", async () => {
+  using sites = await bothWays();
+  const { a, b, there } = sites;
+  const body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+  await b.user("PUT", "?versioning", { body });
+  for (const key of ["deleted", "replaced"]) await a.user("PUT", key, { body: "1" });
+  await settled(a, b);
+  const mistakes = {
+    deleted: await b.user("DELETE", "deleted"),
+    replaced: await b.user("PUT", "replaced", { body: "2" }),
+  };
+  await settled(a, b);
+  for (const [key, { headers }] of Object.entries(mistakes))
+    await b.user("DELETE", `${key}?versionId=${headers["x-amz-version-id"]}`);
+  await settled(a, b);
+  expect([await a.read("deleted"), await a.read("replaced")]).toEqual(["1#", "1#"]);
+
+  await a.user("PUT", "lost", { body: "1" });
+  await settled(a, b);
+  there.kill();
+  expect((await a.user("DELETE", "?cairn-subscription=to-west")).status).toBe(204);
+  await a.user("DELETE", "lost");
+  sites.use(await new Copy(b, a, { terms: "other" }).start());
+  await settled(b);
+  expect(await a.read("lost")).toBe("1#");
+});
+
 test("of two concurrent writes the later wins, whichever direction comes back first", async () => {
   using sites = await bothWays();
   const { a, b, there, back } = sites;

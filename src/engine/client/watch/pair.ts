@@ -10,6 +10,7 @@ import {
   markText,
   parseMark,
   UNSENT_HEADER,
+  UNSENT_PARAMETER,
   WRITTEN_HEADER,
 } from "../../s3/feed/copies.ts";
 import { lockUpdates, putAttribute, tagUpdates } from "../copier/attributes.ts";
@@ -82,27 +83,51 @@ export class Pair {
     const { source, target, keeps, report } = this.plan;
     const [from, to] = [objectIn(source, name), objectIn(target, name)];
     // The target is read first. If it has nothing unsent then, the source is at least as new.
-    const has = await headOf(to);
+    const has = await this.targetHeadOf(name);
     const wants = await headOf(from);
     const mark = { [MARK_HEADER]: markText({ writtenMs: 0, via: [...(via ?? []), this.ownId] }) };
     if (wants === null) return this.remove(name, has, mark);
-    // What came from the target is at least as new there. Only its tags and locks can have changed here.
-    const isEcho = this.isEcho(name, viaOf(wants));
-    if ((isEcho && via === null) || (has !== null && keeps === "all")) return;
-    if (has !== null && this.isSameContent(wants, has)) {
-      const copied = { from, to, wants, has, headers: mark };
-      const updates = [...lockUpdates(copied), ...(await tagUpdates(copied))];
-      for (const each of updates) await putAttribute(copied, each);
-      if (updates.length > 0) await report({ kind: "updated", name });
-      return;
+    if (has !== null && keeps === "all") return;
+    if (has === null || !this.isSameContent(wants, has)) {
+      if (has !== null && this.isUnsent(has) && !isLater(wants, has)) throw newerInTarget(to);
+      await this.refuseStaleReturn(name, wants, has);
+      return report(await this.copy(name, via, wants, has));
     }
-    if (isEcho) return;
-    if (has !== null && this.isUnsent(has) && !isLater(wants, has)) throw newerInTarget(to);
-    await report(await this.copy(name, has));
+    const copied = { from, to, wants, has, headers: mark };
+    const updates = [...lockUpdates(copied), ...(await tagUpdates(copied))];
+    if (updates.length === 0) return;
+    await this.refuseStaleReturn(name, wants, has);
+    for (const each of updates) await putAttribute(copied, each);
+    await report({ kind: "updated", name });
+  }
+
+  private async targetHeadOf(name: string): Promise<Head | null> {
+    const { target } = this.plan;
+    const key = target.prefix + name;
+    // MinIO answers a request for `/a` with the object `a`.
+    const isAlias = key.startsWith("/") && (await firstKeyOf(target, name)) !== key;
+    return isAlias ? null : headOf(objectIn(target, name));
+  }
+
+  private cameFromHere(has: Head): boolean {
+    return viaOf(has).includes(this.ownId);
   }
 
   private isUnsent(has: Head): boolean {
-    return has[UNSENT_HEADER] === "true" && !viaOf(has).includes(this.ownId);
+    return has[UNSENT_HEADER] === "true" && !this.cameFromHere(has);
+  }
+
+  /**
+   * An object that came from the target goes back only if no change of it there is still to be sent. That
+   * is so after an undo, or when the target has lost it. If both objects would go back, the later one does.
+   */
+  private async refuseStaleReturn(name: string, wants: Head, has: Head | null): Promise<void> {
+    const { client, bucket: path, prefix } = this.plan.target;
+    if (!this.isEcho(name, viaOf(wants))) return;
+    if (has !== null && this.cameFromHere(has) && isLater(wants, has)) return;
+    const query = { [UNSENT_PARAMETER]: prefix + name };
+    if ((await client.headersOf({ method: "HEAD", path, query }))[UNSENT_HEADER] !== "false")
+      throw newerInTarget(objectIn(this.plan.target, name));
   }
 
   private isSameContent(wants: Head, has: Head): boolean {
@@ -124,16 +149,23 @@ export class Pair {
     return has === null ? { "if-none-match": "*" } : { "if-match": has.etag ?? "" };
   }
 
-  private async copy(name: string, has: Head | null): Promise<CopyEvent> {
+  private async copy(
+    name: string,
+    via: Cause["via"],
+    wants: Head,
+    has: Head | null,
+  ): Promise<CopyEvent> {
     const { source, target, signal } = this.plan;
     const headers = { ...this.plan.headers };
     const { size, etag } = await copyBetweenStores(objectIn(source, name), {
       ...objectIn(target, name),
       ...{ headers, conditions: this.conditionOf(has), signal, onBytes: () => {} },
       beforeWrite: async (head) => {
-        if (this.isEcho(name, viaOf(head))) throw newerInTarget(objectIn(target, name));
-        const via = [...viaOf(head), this.ownId];
-        headers[MARK_HEADER] = markText({ writtenMs: Number(head[WRITTEN_HEADER]), via });
+        const isReturn = this.isEcho(name, viaOf(head));
+        if (isReturn && head[MARK_HEADER] !== wants[MARK_HEADER])
+          throw newerInTarget(objectIn(target, name));
+        const places = [...(via ?? (isReturn ? [] : viaOf(head))), this.ownId];
+        headers[MARK_HEADER] = markText({ writtenMs: Number(head[WRITTEN_HEADER]), via: places });
       },
     });
     return { kind: "copied", from: name, to: name, size, etag };

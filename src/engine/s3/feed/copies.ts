@@ -4,7 +4,7 @@
  */
 import type { S3Rows } from "../metadata/rows.ts";
 import type { Bucket, ObjectVersion } from "../metadata/schema.ts";
-import { feedOf, GAP_EVENT, START_EVENT, subscribersIn } from "./read.ts";
+import { changesFrom, feedOf, GAP_EVENT, START_EVENT, subscribersIn } from "./read.ts";
 import { changeRow, feedKeys, PLACE_COUNT_MAX } from "./schema.ts";
 
 /** The header of a copy's writes, which holds a `CopyMark`. An object keeps it, but passes it to no copy. */
@@ -14,6 +14,8 @@ export const PEER_HEADER = "x-cairn-peer";
 export const BUCKET_HEADER = "x-cairn-bucket";
 export const WRITTEN_HEADER = "x-cairn-written-ms";
 export const UNSENT_HEADER = "x-cairn-unsent";
+/** The parameter of HeadBucket that asks whether a key has an unsent change. */
+export const UNSENT_PARAMETER = "cairn-key";
 const MARK = new RegExp(`^\\d{1,15}( [\\da-f]{12}){1,${PLACE_COUNT_MAX}}$`);
 
 /** When an object was first written, and the places that it has come through since. */
@@ -34,6 +36,12 @@ export const markOf = ({ headers }: Pick<ObjectVersion, "headers">): CopyMark | 
 /** A text that distinguishes a bucket from those of other clusters, whatever its name and address. */
 export const identityOf = ({ id, createdMs }: Bucket): string => `${id}-${createdMs}`;
 
+/** The cursors of the copies that take this key to the bucket `peer`. */
+const cursorsToward = (rows: S3Rows, { id }: Bucket, peer: string, key: string): number[] =>
+  subscribersIn(rows, id, ["subscription"])
+    .filter(({ copy }) => copy?.target === peer && key.startsWith(copy.prefix))
+    .map(({ cursor }) => cursor);
+
 /** Whether a copy of this bucket to the bucket `peer` has yet to deal with this version. */
 export function isUnsent(
   rows: S3Rows,
@@ -42,10 +50,18 @@ export function isUnsent(
   key: string,
   version: ObjectVersion,
 ): boolean {
-  return subscribersIn(rows, bucket.id, ["subscription"]).some(({ copy, cursor }) => {
-    if (copy?.target !== peer || !key.startsWith(copy.prefix)) return false;
+  return cursorsToward(rows, bucket, peer, key).some((cursor) => {
     const next = rows.get(feedKeys.change(bucket.id, cursor), changeRow);
     if (next === null) return cursor < (feedOf(rows, bucket.id)?.first ?? 0);
     return [START_EVENT, GAP_EVENT].includes(next.event) || next.stamp <= version.stamp;
+  });
+}
+
+/** Whether such a copy may have a change of this key ahead that a user made. It reads only one page of them. */
+export function hasUnsentChange(rows: S3Rows, bucket: Bucket, peer: string, key: string): boolean {
+  const count = feedOf(rows, bucket.id)?.count ?? 0;
+  return cursorsToward(rows, bucket, peer, key).some((cursor) => {
+    const page = changesFrom(rows, bucket.id, cursor);
+    return cursor + page.length < count || page.some((each) => each.key === key && !each.via);
   });
 }

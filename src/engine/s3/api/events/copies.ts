@@ -3,6 +3,7 @@
  */
 import {
   BUCKET_HEADER,
+  hasUnsentChange,
   identityOf,
   isUnsent,
   MARK_HEADER,
@@ -10,14 +11,21 @@ import {
   PEER_HEADER,
   parseMark,
   UNSENT_HEADER,
+  UNSENT_PARAMETER,
   WRITTEN_HEADER,
 } from "../../feed/copies.ts";
 import { feedOf } from "../../feed/read.ts";
 import type { ObjectVersion } from "../../metadata/schema.ts";
 import type { S3Call } from "../call.ts";
 
-export const bucketHeadersForCopy = (call: S3Call): Record<string, string> =>
-  call.headers.has(PEER_HEADER) ? { [BUCKET_HEADER]: identityOf(call.bucket) } : {};
+export function bucketHeadersForCopy(call: S3Call): Record<string, string> | null {
+  const [peer, key] = [call.headers.get(PEER_HEADER), call.query.get(UNSENT_PARAMETER)];
+  if (peer === undefined) return null;
+  if (key === undefined) return { [BUCKET_HEADER]: identityOf(call.bucket) };
+  return {
+    [UNSENT_HEADER]: String(call.read((rows) => hasUnsentChange(rows, call.bucket, peer, key))),
+  };
+}
 
 export function objectHeadersForCopy(
   call: S3Call,

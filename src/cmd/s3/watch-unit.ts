@@ -1,0 +1,69 @@
+/**
+ * `cairn s3 sync --unit`: prints a systemd service that runs the typed line with --watch. It holds no secret.
+ */
+import { userInfo } from "node:os";
+import { resolve } from "node:path";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { selfCommand } from "../../engine/node/os/self.ts";
+import type { AnyContext } from "../cli/spec.ts";
+import { quoteUnitWord } from "../node/unit.ts";
+import { subscriptionName, type WatchRequest } from "./watch.ts";
+
+const PATH_VARIABLES = [
+  "CAIRN_CA",
+  "CAIRN_CERT",
+  "CAIRN_KEY",
+  "NODE_EXTRA_CA_CERTS",
+  "XDG_CONFIG_HOME",
+];
+const PLAIN_VARIABLES = ["AWS_REGION", "AWS_DEFAULT_REGION"];
+const STORE_SECRETS = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+const OWN_SECRETS = ["CAIRN_S3_KEY", "CAIRN_TOKEN"];
+
+export async function printWatchUnit(
+  ctx: AnyContext,
+  places: Pick<WatchRequest, "from" | "to">,
+): Promise<void> {
+  const { env } = process;
+  const stem = subscriptionName(places);
+  const [name, envFile] = [`cairn-${stem}.service`, `/etc/cairn/${stem}.env`];
+  const isClusterNamed = ctx.given.some((option) => option.name === "cluster");
+  const added = [
+    ...(ctx.options["watch"] === true ? [] : ["--watch"]),
+    ...(isClusterNamed ? [] : ["--cluster", (await resolveCluster(ctx.cluster)).name]),
+  ];
+  const typed = ctx.words.filter((word) => !["--unit", "--units", "--json"].includes(word));
+  const words = selfCommand(...typed.toSpliced(2, 0, ...added));
+  const hasStore = places.from.store !== undefined || places.to.store !== undefined;
+  const secrets = [...(hasStore ? STORE_SECRETS : []), ...OWN_SECRETS.filter((each) => env[each])];
+  const settings = [...PATH_VARIABLES, ...PLAIN_VARIABLES].flatMap((each) => {
+    const value = env[each];
+    if (!value) return [];
+    const given = PATH_VARIABLES.includes(each) ? resolve(value) : value;
+    return `Environment=${quoteUnitWord(`${each}=${given}`)}\n`;
+  });
+  if (secrets.length > 0)
+    settings.push(`# Sets ${secrets.join(", ")}.\nEnvironmentFile=${envFile}\n`);
+  const unit = `[Unit]
+Description=Cairn copy ${stem}
+Wants=network-online.target
+After=network-online.target cairn.service
+
+[Service]
+User=${userInfo().uid}
+${settings.join("")}ExecStart=:${words.map(quoteUnitWord).join(" ")}
+Restart=on-failure
+RestartSec=10
+# 2 is a wrong option. 5 means that the subscription was deleted or taken over. 143 is a clean stop on SIGTERM.
+RestartPreventExitStatus=2 5
+SuccessExitStatus=143
+NoNewPrivileges=yes
+
+[Install]
+WantedBy=multi-user.target
+`;
+  await ctx.answer({ name, unit }, unit);
+  const filling =
+    secrets.length > 0 ? `, set ${secrets.join(", ")} in ${envFile} with mode 600,` : "";
+  ctx.logLine(`save this as /etc/systemd/system/${name}${filling} and enable it`);
+}
