@@ -5,7 +5,7 @@ import { S3Client } from "../../../src/engine/client/s3.ts";
 import { BucketImporter } from "../../../src/engine/client/s3-import/bucket.ts";
 import { attempt, type ImportJob } from "../../../src/engine/client/s3-import/job.ts";
 import { UpBench } from "../../node/up-bench.ts";
-import { clientOf, versionsOf } from "./stores.ts";
+import { clientOf, putInParts, versionsOf } from "./stores.ts";
 
 async function startStore(bench: UpBench) {
   const { nodes, s3: key } = (await bench.up("--nodes", "1", "--no-merge")).ready;
@@ -25,6 +25,14 @@ test("an import loses, locks and exposes nothing", async () => {
   await using here = await UpBench.open();
   const [source, target] = await Promise.all([startStore(there), startStore(here)]);
   const [old, own] = [source.sdk, target.sdk];
+  /** Runs after each change in Cairn, where a kill could end the run. */
+  let afterChange = async (): Promise<void> => {};
+  const send = target.client.send.bind(target.client);
+  target.client.send = async (request) => {
+    const response = await send(request);
+    if (!["GET", "HEAD"].includes(request.method)) await afterChange();
+    return response;
+  };
   const differencesAfter = async (bucket: string): Promise<string[]> => {
     const differences: string[] = [];
     const job: ImportJob = {
@@ -61,11 +69,40 @@ test("an import loses, locks and exposes nothing", async () => {
   for (const Body of ["first", "after the default was copied"]) {
     await setDefault();
     await old.putObject({ ...vault, Body, ServerSideEncryption: "AES256", Tagging: "a=b" });
+    await putInParts(old, vault, [1]);
     await old.deleteObject(vault);
     await setDefault(1);
     expect(await differencesAfter("vault")).toEqual([]);
     expect(await versionsOf(own, "vault")).toEqual(await versionsOf(old, "vault"));
+    afterChange = async () => {
+      const { ObjectLockConfiguration } = await own.getObjectLockConfiguration(vault);
+      expect(ObjectLockConfiguration?.Rule?.DefaultRetention?.Days).toBe(1);
+    };
   }
+  afterChange = async () => {};
+
+  const guarded = { Bucket: "guarded", Key: "new" };
+  const deny = (Action: string, path: string) => ({
+    ...{ Effect: "Deny", Principal: "*", Action },
+    Resource: `arn:aws:s3:::guarded/${path}`,
+  });
+  const setPolicy = (...more: object[]) => {
+    const Statement = [deny("s3:DeleteObject", "kept/*"), ...more];
+    return old.putBucketPolicy({ ...guarded, Policy: JSON.stringify({ Statement }) });
+  };
+  await old.createBucket(guarded);
+  await setPolicy(...JSON.parse(publicPolicy("guarded").Policy).Statement);
+  expect(await differencesAfter("guarded")).toEqual([]);
+  await old.putObject({ ...guarded, Body: "never public" });
+  // A source that was closed to writers for the last run must not keep its copies out.
+  await setPolicy(deny("s3:PutObject", "*"));
+  afterChange = async () => {
+    await expect(own.deleteObject({ ...guarded, Key: "kept/k" })).rejects.toThrow(/denie/i);
+    expect(await statusOf("guarded/new")).toBe(403);
+  };
+  expect(await differencesAfter("guarded")).toEqual([]);
+  afterChange = async () => {};
+  await expect(own.putObject({ ...guarded, Body: "late" })).rejects.toThrow(/denie/i);
 
   const hidden = { Bucket: "hidden", Key: "k" };
   await old.createBucket({ ...hidden, ObjectLockEnabledForBucket: true });

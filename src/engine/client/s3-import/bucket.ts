@@ -17,6 +17,7 @@ import {
   adaptSettings,
   type BucketSettings,
   changedSettings,
+  denialsOf,
   readIfAny,
   readSettings,
   type SettingName,
@@ -34,7 +35,7 @@ export class BucketImporter {
   /** The settings of the bucket in Cairn, or null while it does not exist. */
   private present: BucketSettings | null = null;
   private wanted: BucketSettings = {};
-  private readonly lifted = new Map<SettingName, Promise<void>>();
+  private lifting: Promise<void> | null = null;
 
   /** `origin` identifies the source bucket. */
   constructor(job: ImportJob, bucket: string, origin: string) {
@@ -121,22 +122,20 @@ export class BucketImporter {
       if (name === "versioning" && present[name] === undefined) await this.put(name, VERSIONING_ON);
       if (name === "object-lock" && present[name] === undefined)
         await this.put(name, LOCK_WITHOUT_DEFAULT);
-      if ((name === "policy" || name === "lifecycle") && present[name] !== undefined)
-        await this.put(name, undefined);
+      if (name === "lifecycle" && present[name] !== undefined) await this.put(name, undefined);
+      if (name === "policy" && present[name] !== undefined)
+        await this.put(name, denialsOf(present[name]), true);
     }
   }
 
-  /** Lifts the settings under which a copy would replace a version, or get a retention that it never had. */
-  private async beforeWrite(isRetained: boolean): Promise<void> {
-    const lift = (name: SettingName, body: string): Promise<void> =>
-      this.lifted.getOrInsertComputed(name, () => {
-        // Without a setting of the source, the present one is put back.
-        this.wanted[name] ??= this.present?.[name] ?? body;
-        return this.put(name, body);
-      });
-    if (this.present?.versioning?.includes("Suspended")) await lift("versioning", VERSIONING_ON);
-    if (!isRetained && this.present?.["object-lock"]?.includes("DefaultRetention"))
-      await lift("object-lock", LOCK_WITHOUT_DEFAULT);
+  /** Lifts a suspension of versioning, under which a copy would replace a version. */
+  private async beforeWrite(): Promise<void> {
+    const suspended = this.present?.versioning;
+    if (!suspended?.includes("Suspended")) return;
+    // Without a setting of the source, the present one is put back.
+    this.wanted.versioning ??= suspended;
+    this.lifting ??= this.put("versioning", VERSIONING_ON);
+    await this.lifting;
   }
 
   private async setSettings(showsOldVersion: boolean): Promise<void> {
@@ -171,11 +170,12 @@ export class BucketImporter {
     await job.report("change", bucket, `set a quota of ${sizeText(quotaBytes)}`);
   }
 
-  /** Sets a setting, or deletes it if `body` is undefined. */
-  private async put(name: SettingName, body: string | undefined): Promise<void> {
+  /** Sets a setting, or deletes it if `body` is undefined. `isKept` says that Cairn has accepted it before. */
+  private async put(name: SettingName, body: string | undefined, isKept = false): Promise<void> {
     const { job, bucket: path, present } = this;
     // MinIO's usual policies have actions without effect, which only this header lets pass.
-    const headers = name === "policy" && job.isMinio ? { [UNKNOWN_KEYS_HEADER]: "true" } : {};
+    const headers =
+      name === "policy" && (job.isMinio || isKept) ? { [UNKNOWN_KEYS_HEADER]: "true" } : {};
     const request = body === undefined ? { method: "DELETE" } : { method: "PUT", body, headers };
     await withRetries(job.retry, () =>
       job.target.headersOf({ ...request, path, query: { [name]: "" } }),
@@ -197,7 +197,8 @@ export class BucketImporter {
       source: sideOf(job.source, this.wanted),
       target: present && sideOf(job.target, present),
       origin,
-      beforeWrite: (isRetained) => this.beforeWrite(isRetained),
+      hasDefaultRetention: present?.["object-lock"]?.includes("DefaultRetention") === true,
+      beforeWrite: () => this.beforeWrite(),
     });
   }
 }

@@ -6,6 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import { mapInOrder } from "../../base/in-order.ts";
 import { ALGORITHM_NAMES, checksumHeaderOf } from "../../s3/api/body/checksums.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
+import { NO_RETENTION_HEADERS } from "../../s3/api/lock/headers.ts";
 import { IMPORT_HEADER, tagXml } from "../../s3/api/objects/attributes.ts";
 import { type BucketListing, type ListedVersion, listVersions } from "../copier/listing.ts";
 import {
@@ -46,8 +47,9 @@ type Sides = {
   readonly target: BucketListing | null;
   /** Identifies the source bucket, so that the copies of another one are not taken for ours. */
   readonly origin: string;
-  /** Runs before each write. `isRetained` says whether the version brings a retention of its own. */
-  beforeWrite(isRetained: boolean): Promise<void>;
+  /** Whether the bucket in Cairn would lock a copy that brings no retention of its own. */
+  readonly hasDefaultRetention: boolean;
+  beforeWrite(): Promise<void>;
 };
 
 type Heads = Map<string, IncomingHttpHeaders | null>;
@@ -235,7 +237,7 @@ export class ObjectImporter {
     const path = this.pathOf(original.key);
     const ifMatch = current.etag === null ? null : { "if-match": current.etag };
     if (original.isMarker) {
-      await this.sides.beforeWrite(true);
+      await this.sides.beforeWrite();
       await client.headersOf({ method: "DELETE", path, headers: { ...ifMatch } });
       current.etag = null;
     } else {
@@ -255,7 +257,9 @@ export class ObjectImporter {
           if (head[STORAGE_CLASS] === "REDUCED_REDUNDANCY")
             headers[STORAGE_CLASS] = head[STORAGE_CLASS];
           losses.push(...lossesOf(head));
-          return this.sides.beforeWrite(LOCK_MODE in activeLocksOf(head));
+          if (this.sides.hasDefaultRetention && !(LOCK_MODE in activeLocksOf(head)))
+            Object.assign(headers, NO_RETENTION_HEADERS);
+          return this.sides.beforeWrite();
         },
       });
       current.etag = copied.etag;

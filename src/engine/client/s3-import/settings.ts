@@ -82,6 +82,13 @@ export function adaptSettings(
   return { wanted, notes };
 }
 
+/** A policy without its Allow statements, or undefined if it has no others. */
+export function denialsOf(text: string): string | undefined {
+  const policy = JSON.parse(text);
+  const Statement = [policy.Statement].flat().filter(({ Effect }) => Effect === "Deny");
+  return Statement.length === 0 ? undefined : JSON.stringify({ ...policy, Statement });
+}
+
 export const changedSettings = (wanted: BucketSettings, present: BucketSettings): SettingName[] =>
   SETTING_NAMES.filter(
     (name) =>

@@ -54,11 +54,15 @@ function endOf({ count, isYears }: RetentionRule, fromMs: number): number {
   return from.setUTCFullYear(from.getUTCFullYear() + count);
 }
 
+/** A write whose retention ends at this time asks for none, in place of the bucket's default. */
+export const NO_RETENTION_MS = 1;
+
 /** The locks of a new version: those that its writer gave, or else the bucket's default. */
 export function newLocks(bucket: Bucket, given: Locks, agreedMs: number | null): Locks {
   const { retention, isHeld } = given;
   const rule = bucket.lock?.rule ?? null;
   checkLockable(bucket, given);
+  if (retention?.untilMs === NO_RETENTION_MS) return { retention: null, isHeld };
   if (retention !== null || rule === null) return { retention, isHeld };
   // The gateway sent no time, since it did not know of the default retention yet. The client retries.
   if (agreedMs === null) throw new LeaderRefusal("SlowDown");

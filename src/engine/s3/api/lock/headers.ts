@@ -1,6 +1,7 @@
 /**
  * The retention and legal hold of a version, in the headers of a write and of a read.
  */
+import { NO_RETENTION_MS } from "../../metadata/locks.ts";
 import type { LockMode, Locks, Retention } from "../../metadata/schema.ts";
 import type { Action } from "../access/actions.ts";
 import type { S3Call } from "../call.ts";
@@ -14,6 +15,14 @@ export const BYPASS_HEADER = "x-amz-bypass-governance-retention";
 const MODE_HEADER = "x-amz-object-lock-mode";
 const UNTIL_HEADER = "x-amz-object-lock-retain-until-date";
 const HOLD_HEADER = "x-amz-object-lock-legal-hold";
+/** This header lets a retention have a past date: a restore must not judge by its own clock. */
+export const PAST_DATE_HEADER = "x-cairn-any-date";
+/** The headers of a write whose version gets no retention, not even the bucket's default. */
+export const NO_RETENTION_HEADERS = {
+  [PAST_DATE_HEADER]: "true",
+  [MODE_HEADER]: "GOVERNANCE",
+  [UNTIL_HEADER]: new Date(NO_RETENTION_MS).toISOString(),
+};
 const ISO_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/;
 const UNTIL_MS_MAX = Date.UTC(10_000, 0) - 1;
 
@@ -59,7 +68,7 @@ const holdIn = (headers: Headers): string => headers.get(HOLD_HEADER)?.toUpperCa
 
 export function parseLocks(headers: Headers, call: S3Call): Locks {
   const { lock } = call.bucket;
-  const retention = retentionIn(headers, call.nowMs);
+  const retention = retentionIn(headers, flagIn(headers, PAST_DATE_HEADER) ? 0 : call.nowMs);
   const hold = holdIn(headers);
   if (!["", "ON", "OFF"].includes(hold))
     throw new S3Error("InvalidArgument", `${HOLD_HEADER} must be ON or OFF.`);

@@ -18,14 +18,13 @@ import {
   isLockMode,
   legalHoldText,
   lockHeaders,
+  PAST_DATE_HEADER,
   parseRetainUntil,
   retainUntilText,
 } from "./headers.ts";
 
 const YEARS_MAX = 100;
 const DAYS_MAX = 36_500;
-/** This header lets PutObjectRetention take a past date: a restore must not judge by its own clock. */
-export const PAST_DATE_HEADER = "x-cairn-any-date";
 
 const ruleXml = ({ mode, count, isYears }: RetentionRule): string =>
   element(
