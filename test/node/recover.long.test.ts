@@ -16,9 +16,15 @@ import {
   putMap,
 } from "../../src/engine/paxos/cluster-map.ts";
 import { paxosEntry, putAccepted } from "../../src/engine/paxos/records.ts";
+import { storedView } from "../../src/engine/paxos/services/view.ts";
+import { CLOCK_VERSIONS_FROM } from "../../src/engine/paxos/version-jump.ts";
+import { changesFrom, currentSubscriber, subscribersIn } from "../../src/engine/s3/feed/read.ts";
+import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { versionOf } from "../../src/engine/s3/metadata/schema.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { batchHash, putLastVersion, versionOps } from "../../src/engine/store/versions.ts";
+import { inBucket, Master } from "../s3/master.ts";
 import { UpBench } from "./up-bench.ts";
 
 type Survivor = {
@@ -233,3 +239,33 @@ test.each(changes)(
     await after.close();
   },
 );
+
+test("a recovery ends each feed with a gap, after the changes that the survivor only accepted", async () => {
+  await using bench = await UpBench.open();
+  await createCluster(bench.data, { nodeCount: 3, knobs: {} });
+  const node = await loadNode(join(bench.data, "b"));
+  const master = new Master();
+  master.upgrade();
+  master.run({ kind: "subscribe", ...inBucket, type: "subscription", name: "copy" });
+  master.put("a");
+  const [before] = subscribersIn(master.rows, null);
+  const map = putMap({ ...initialMap(initialVoters(node)), version: 1 });
+  const first = encodeBatch([map], null);
+  const puts = Array.from(master.storedRows(), ({ key, value }): Op => ({ op: "put", key, value }));
+  const second = encodeBatch([...puts, map], batchHash(first));
+  await writeTo(node.dir, "replicated", [...versionOps(1, first, [map]), putLastVersion(1)]);
+  await writeTo(node.dir, "accepts", [putAccepted(paxosEntry(2, { round: 1, member: 1 }, second))]);
+  {
+    await using recovery = await openRecovery(node);
+    await recovery.run();
+  }
+  const disk = await openDisk(node.dir, { create: false });
+  await using _ = { [Symbol.asyncDispose]: () => disk.close() };
+  using snap = disk.snapshot();
+  const rows = new S3Rows(storedView(snap), 0);
+  const [put, gap] = changesFrom(rows, inBucket.bucketId, 0);
+  expect([put?.key, gap?.event]).toEqual(["a", "cairn:Gap"]);
+  // The gap sorts after every lost change, and no position from before it can be acknowledged.
+  expect(versionOf(gap!.stamp)).toBeGreaterThan(CLOCK_VERSIONS_FROM);
+  expect(currentSubscriber(rows, before!)).toBeNull();
+});

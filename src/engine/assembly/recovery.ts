@@ -30,9 +30,11 @@ import { isOldCopy, paxosEntry, storedAccepted } from "../paxos/records.ts";
 import { clusterService } from "../paxos/services/cluster.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../paxos/services/overlay.ts";
 import { evaluate, formatOps } from "../paxos/services/services.ts";
-import { lookUpRow, type View } from "../paxos/services/view.ts";
+import { lookUpRow, overlaid, storedView, type View } from "../paxos/services/view.ts";
 import { trimVersions } from "../paxos/trim.ts";
 import { type VersionJump, versionJumpFrom } from "../paxos/version-jump.ts";
+import { markRestore } from "../s3/feed/write.ts";
+import { S3Rows } from "../s3/metadata/rows.ts";
 import { gcHoldRow, rowKeys } from "../s3/metadata/schema.ts";
 import { s3Service } from "../s3/metadata/service.ts";
 import { encodeBatch } from "../store/batch.ts";
@@ -255,9 +257,13 @@ export class PlannedVersions {
   leap(timeMs: number, changesOf: (version: number) => readonly Op[]): VersionJump {
     const hasStamps = this.rows.get(replicatedKeys.serviceLast(s3Service.name)) !== undefined;
     const leap = versionJumpFrom(versionRangeOf(this.rows).last, timeMs, hasStamps);
+    // Subscribers of a feed may have seen changes that are now lost, so they get a gap.
+    const feeds = new S3Rows(overlaid(storedView(this.snap), this.layer), leap.version - 1);
+    markRestore(feeds, timeMs);
     this.decide(
       (version) => [
         ...changesOf(version),
+        ...feeds.ops(),
         ...formatOps(s3Service, this.view, version),
         ...revisionJumpOps(this.view, leap),
       ],

@@ -37,11 +37,9 @@ import type { Disk } from "../node/store/disk.ts";
 import { openDisk } from "../node/store/disk.ts";
 import { markRestored } from "../node/store/restored.ts";
 import { LOG_KIND_KEYS } from "../paxos/services/log-kind.ts";
-import { storedView } from "../paxos/services/view.ts";
 import { preferredNodes } from "../s3/chunks/placement.ts";
 import { diskReserveOf } from "../s3/chunks/storage/space.ts";
-import { markRestore } from "../s3/feed/write.ts";
-import { nextRowKey, S3Rows } from "../s3/metadata/rows.ts";
+import { nextRowKey } from "../s3/metadata/rows.ts";
 import { chunkRow, keyParts, prefixes, rowKeys } from "../s3/metadata/schema.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-system.ts";
@@ -320,9 +318,7 @@ async function fillDisks(
   await journal.step("audits").save(restarted);
   const leap = () => {
     using snap = primary.disk.snapshot();
-    const feeds = new S3Rows(storedView(snap), manifest.store.version);
-    markRestore(feeds, Date.now());
-    return planRestoreCommit(primary, snap, [...logRows, ...feeds.ops()]);
+    return planRestoreCommit(primary, snap, logRows);
   };
   const { batch, version, isFromClock } = leap();
   if (!isFromClock)

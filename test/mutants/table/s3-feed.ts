@@ -45,6 +45,11 @@ export const feedMutants: readonly Mutant[] = [
     "append(rows, feed, head, gapIn(head.bucket, feed, stamp, timeMs));",
     "",
   ]),
+  {
+    name: "feed.recovery-without-gap",
+    test: ["node/recover", "a recovery ends each feed with a gap"],
+    edits: [["markRestore(feeds, timeMs);", ""]],
+  },
   tested("unlisted-key-shown", "may list", ['«!may("ListBucket")»)', "false"]),
   tested("unreadable-metadata-shown", "may list", ['may("GetObject")', "true"]),
   tested("old-rights-kept", "as they are now", [
