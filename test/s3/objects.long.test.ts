@@ -132,6 +132,7 @@ test("a space of Unicode may be signed as a plain one in metadata, but not in a 
   };
   const wide = "a\u3000 b\u00a0c\u202f";
   expect(await put({ "x-amz-meta-by": wide, "content-disposition": wide })).toBe("200 ");
+  expect(await put({ "content-type": `text/plain; name="${wide}"` })).toBe("200 ");
   const source = { "x-amz-copy-source": `${Bucket}/a\u3000b` };
   expect(await put(source)).toBe("403 SignatureDoesNotMatch");
 });

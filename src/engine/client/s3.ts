@@ -19,6 +19,7 @@ import {
   canonicalRequest,
   EMPTY_SHA256,
   hmacHex,
+  plainSpaced,
   type SignedRequest,
   signingKey,
   stringToSign,
@@ -28,11 +29,13 @@ import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
 import { leaderError, reasonOfRefusal } from "../s3/api/errors.ts";
 import { encodePath } from "../s3/api/request.ts";
-import { HttpRefusal, retryAfterMsOf } from "./retry.ts";
+import { HttpRefusal, isTransient, retryAfterMsOf } from "./retry.ts";
 
 /** The size limit of an XML response, which allows for a page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
 const TIMER_MS_MAX = 2 ** 31 - 1;
+/** A header with U+3000, as the bytes of its UTF-8. */
+const SPACE_PROBE = { "x-cairn-space": "a\xe3\x80\x80b" };
 const CODES: Readonly<Record<number, ErrorCode>> = {
   400: "USAGE",
   403: "S3_DENIED",
@@ -87,6 +90,8 @@ export class S3Client {
   private host = "";
   /** The relay's path prefix. The relay strips it, so it is not signed. */
   private relayPath = "";
+  /** Whether the store verifies a signature over `plainSpaced` headers, or null until that matters. */
+  private collapsesSpaces: boolean | null = null;
   private keyed: Pick<Signer, "key" | "scope"> | null = null;
   private relocating: Promise<void> | null = null;
 
@@ -114,7 +119,8 @@ export class S3Client {
     const own = { host: this.host, "x-amz-content-sha256": payloadHash, "x-amz-date": signer.time };
     const headers = { ...this.commonHeaders, ...request.headers, ...own };
     const signedHeaders = Object.keys(headers).sort();
-    const { target, signature } = signed(signer, request, { headers, signedHeaders, payloadHash });
+    const covered = { headers, signedHeaders, payloadHash };
+    const { target, signature } = signed(signer, request, covered, this.collapsesSpaces === true);
     const authorization = `${ALGORITHM} Credential=${this.access.accessKey}/${signer.scope}, SignedHeaders=${signedHeaders.join(";")}, Signature=${signature}`;
     return { target, headers: { ...headers, authorization } };
   }
@@ -157,7 +163,9 @@ export class S3Client {
   }
 
   private async sendOnce(params: S3ClientRequest): Promise<IncomingMessage> {
-    const { stream } = params;
+    const { stream, headers: given = {} } = params;
+    if (given !== SPACE_PROBE && Object.values(given).some((each) => plainSpaced(each) !== each))
+      this.collapsesSpaces ??= await this.probeSpaces(params.path);
     const { target, headers } = this.sign(
       stream ? { ...params, payloadHash: UNSIGNED_PAYLOAD } : params,
     );
@@ -230,6 +238,15 @@ export class S3Client {
     return clientTlsFor(this.access.url);
   }
 
+  /** Finds out `collapsesSpaces` by a request that changes nothing, since a stream cannot be sent twice. */
+  private async probeSpaces(path: string): Promise<boolean> {
+    const [bucket = ""] = path.split("/");
+    const probe = { method: "GET", path: bucket, query: { location: "" }, headers: SPACE_PROBE };
+    const outcome = await this.headersOf(probe).catch((error: unknown) => error);
+    if (outcome instanceof EngineError && isTransient(outcome)) throw outcome;
+    return outcome instanceof HttpRefusal && outcome.answer.s3Code === "SignatureDoesNotMatch";
+  }
+
   private async document(response: IncomingMessage, ...roots: string[]): Promise<XmlElement> {
     return parseXml(await this.whole(response), ...roots);
   }
@@ -287,10 +304,12 @@ function signed(
   covered: Pick<SignedRequest, "signedHeaders" | "payloadHash"> & {
     headers: Record<string, string>;
   },
+  collapsesSpaces = false,
 ): { readonly target: string; readonly signature: string } {
   const path = `/${encodePath(request.path)}`;
   const query = Object.entries(request.query ?? {});
   const headers = new Map(Object.entries(covered.headers));
+  if (collapsesSpaces) for (const [name, value] of headers) headers.set(name, plainSpaced(value));
   const canonical = canonicalRequest({ ...covered, method: request.method, path, query, headers });
   return {
     target: query.length === 0 ? path : `${path}?${canonicalQuery(query)}`,

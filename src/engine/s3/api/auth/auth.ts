@@ -22,6 +22,7 @@ import {
   hmacHex,
   isSameSignature,
   parseAmzTime,
+  plainSpaced,
   stringToSign,
   UNSIGNED_PAYLOAD,
 } from "./sigv4.ts";
@@ -234,9 +235,7 @@ function queryClaim({ headers }: S3Request, query: RequestTarget["query"], nowMs
   };
 }
 
-/** Unicode's white space beyond ASCII, as the bytes of its UTF-8. */
-const OTHER_SPACE =
-  /\xc2[\x85\xa0]|\xe1\x9a\x80|\xe2\x80[\x80-\x8a\xa8\xa9\xaf]|\xe2\x81\x9f|\xe3\x80\x80/g;
+const DESCRIPTIVE_HEADER = /^(x-amz-meta-|cache-control$|content-(disposition|language|type)$)/;
 
 /**
  * mc and boto3 sign any white space of Unicode as a plain space, as in the name of a macOS screenshot.
@@ -245,8 +244,7 @@ const OTHER_SPACE =
 function withPlainSpaces(headers: S3Request["headers"]): S3Request["headers"] {
   const plain = new Map(headers);
   for (const [name, value] of headers)
-    if (name === "content-disposition" || name.startsWith("x-amz-meta-"))
-      plain.set(name, value.replace(OTHER_SPACE, " ").replace(/^ +|(?<! ) +$/g, ""));
+    if (DESCRIPTIVE_HEADER.test(name)) plain.set(name, plainSpaced(value));
   return plain;
 }
 

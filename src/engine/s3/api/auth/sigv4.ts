@@ -60,6 +60,13 @@ export function canonicalRequest(request: SignedRequest): string {
 const canonicalValue = (value: string): string =>
   value.replace(/[ \t]+/g, " ").replace(/^ | $/g, "");
 
+/** Unicode's white space beyond ASCII, as the bytes of its UTF-8. */
+const OTHER_SPACE =
+  /\xc2[\x85\xa0]|\xe1\x9a\x80|\xe2\x80[\x80-\x8a\xa8\xa9\xaf]|\xe2\x81\x9f|\xe3\x80\x80/g;
+
+/** A header's value as MinIO and its clients sign it: they take all of Unicode's white space for spaces. */
+export const plainSpaced = (value: string): string => value.replace(OTHER_SPACE, " ");
+
 export const stringToSign = ({ time, scope }: Signer, canonical: string): string =>
   `${ALGORITHM}\n${time}\n${scope}\n${sha256Hex(canonical)}`;
 
