@@ -1,6 +1,7 @@
 /** What users, service accounts and temporary keys may do, and when they end (docs/reference/identities.md). */
 import { expect, test } from "bun:test";
 import { createHmac } from "node:crypto";
+import { immediateTask } from "../../../src/engine/host/task.ts";
 import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
 import { signingKey } from "../../../src/engine/s3/api/auth/sigv4.ts";
 import { randomBytes, signRaw } from "../cluster.ts";
@@ -33,6 +34,39 @@ test("a variable stands for the user, also in its derived keys", async () => {
   const alice = await bench.user("alice", statement("Allow", "s3:*", "docs/${aws:username}/*"));
   for (const keys of [alice, await bench.account("job", "alice"), await bench.assume(alice)])
     expect(await bench.allows(keys, "GET /docs/alice/k", "GET /docs/job/k")).toEqual([true, false]);
+});
+
+test("an escape stands for its own character, in a user's policy and in a bucket's", async () => {
+  const [star, mark, dollar] = ["*", "?", "$"].map((char) => `\${${char}}`);
+  const path = `docs/${star}${mark}${dollar}{aws:username}*`;
+  const deletes = [...["*?", "a?", "*a"].map((start) => `${start}\${aws:username}`), "*?alice"].map(
+    (key) => `DELETE /docs/${encodeURIComponent(key)}/k`,
+  );
+  const lists = ["%2A", "a"].map((prefix) => `GET /docs?prefix=${prefix}`);
+  for (const operator of ["StringEquals", "StringLike"]) {
+    const Condition = { [operator]: { "s3:prefix": star } };
+    const statements = [
+      statement("Allow", "s3:DeleteObject", path),
+      statement("Allow", "s3:ListBucket", "docs", { Condition }),
+    ];
+    const bench = new Bench();
+    const users = [await bench.user("alice", ...statements), await bench.user("bob")];
+    bench.bucketPolicy(...statements.map((each) => ({ ...each, Principal: { AWS: "bob" } })));
+    for (const keys of users) {
+      expect(await bench.allows(keys, ...deletes)).toEqual([true, false, false, false]);
+      expect(await bench.allows(keys, ...lists)).toEqual([true, false]);
+    }
+  }
+});
+
+test("a bucket's policy with an escape waits for format 6, since older nodes cannot parse it", async () => {
+  const bench = new Bench();
+  const formats: number[] = [];
+  bench.table.upgrader.require = (format) => immediateTask(() => void formats.push(format));
+  const denial = statement("Deny", "s3:GetObject", `docs/\${$}`, { Principal: "*" });
+  const body = JSON.stringify(policy(denial));
+  expect(await bench.code(bench.root, "PUT /docs?policy", { body })).toBe("ok");
+  expect(formats).toContain(6);
 });
 
 test("a derived key has no more than its parent has now, and than its inline policy allows", async () => {

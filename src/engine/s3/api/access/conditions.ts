@@ -3,7 +3,7 @@
  * that the request lacks or has several values for.
  */
 import { S3Error } from "../errors.ts";
-import { addressRange, type Matcher } from "./patterns.ts";
+import { addressRange, type Matcher, plainTextOf } from "./patterns.ts";
 
 /** As in S3, a policy that admits a wider range of addresses counts as public. */
 const PRIVATE_PREFIX_LENGTH_MIN = { v4: 8, v6: 32 };
@@ -124,11 +124,12 @@ function matcherOf(kind: Kind, operator: string, text: string, compile: Compile)
     const bound = kind === "number" ? numberOf(text) : dateOf(text);
     return (value) => compare(Number(value), bound);
   }
+  const plain = plainTextOf(text);
   switch (`${kind} ${operator}`) {
     case "text StringEquals":
-      return (value) => value === text;
+      return (value) => value === plain;
     case "text StringEqualsIgnoreCase":
-      return (value) => value.toLowerCase() === text.toLowerCase();
+      return (value) => value.toLowerCase() === plain.toLowerCase();
     case "text StringLike":
       return compile(text);
     case "flag Bool":

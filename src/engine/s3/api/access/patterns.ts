@@ -5,11 +5,22 @@
 
 export type Matcher = (text: string) => boolean;
 
+/** An escaped wildcard is a lone surrogate in a pattern, since no request can contain one. */
+export const literalOf = (char: string): string => ({ "*": "\udc2a", "?": "\udc3f" })[char] ?? char;
+
+/** Turns the escaped wildcards of a pattern into the characters that they match. */
+export const plainTextOf = (pattern: string): string =>
+  pattern.replace(/\u{dc2a}/gu, "*").replace(/\u{dc3f}/gu, "?");
+
 /** Compiles a pattern that never backtracks: each piece between stars is taken where it first fits. */
 export function wildcard(pattern: string): Matcher {
-  if (!/[*?]/.test(pattern)) return (text) => text === pattern;
+  const plain = plainTextOf(pattern);
+  if (!/[*?]/.test(pattern)) return (text) => text === plain;
   const pieces = pattern.split(/\*+/).map((piece, at, all) => {
-    const source = piece.replace(/[\\^$.+()[\]{}|/]/g, "\\$&").replaceAll("?", ".");
+    const source = piece
+      .split("?")
+      .map((part) => plainTextOf(part).replace(/[\\^$.*?+()[\]{}|/]/g, "\\$&"))
+      .join(".");
     const isLast = at === all.length - 1;
     if (at === 0) return new RegExp(isLast ? `${source}$` : source, "suy");
     return new RegExp(isLast && source !== "" ? `${source}$` : source, "sug");

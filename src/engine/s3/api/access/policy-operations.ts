@@ -65,6 +65,8 @@ export async function putPolicy(call: S3Call): Promise<S3Response> {
   for (const action of EVENT_ACTIONS)
     if (policy.some(({ actions }) => actions.has(action)))
       await call.requireFormat(6, `the action s3:${action}`);
+  if (policy.some(({ hasEscape }) => hasEscape))
+    await call.requireFormat(6, "an escape in a policy");
   const latest = policy.flatMap(({ conditions }) => conditions).find((it) => it.needsFormat5);
   if (latest !== undefined) await call.requireFormat(5, `the condition key ${latest.key}`);
   if (policy.some(({ needsFormat4 }) => needsFormat4))

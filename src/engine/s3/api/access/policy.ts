@@ -18,13 +18,13 @@ import {
   parseCondition,
   unsupportedInPolicy,
 } from "./conditions.ts";
-import { lengthAfterStar, type Matcher, wildcard } from "./patterns.ts";
+import { lengthAfterStar, literalOf, type Matcher, wildcard } from "./patterns.ts";
 import type { Statement } from "./statement.ts";
 
 /** The limit on the text after a wildcard. It bounds one match, which a DeleteObjects repeats for 1,000 keys. */
 const SEARCHED_LENGTH_MAX = 1_024;
 const NO_RESOURCE = "Action does not apply to any resource(s) in statement";
-const USER_VARIABLES = /\$\{aws:user(name|id)\}/g;
+const ESCAPE = /\$\{[*?$]\}/;
 const STATEMENT_ELEMENTS = "Sid Effect Principal Action Resource NotResource Condition";
 
 type BucketStatement = Statement & {
@@ -32,6 +32,8 @@ type BucketStatement = Statement & {
   readonly entries: readonly { readonly text: string; readonly met: readonly string[] }[];
   /** Whether a node that reads only metadata format 3 would fail on this statement, or ignore a Deny. */
   readonly needsFormat4: boolean;
+  /** Whether it has an escape, on which a node that lacks metadata format 6 would fail. */
+  readonly hasEscape: boolean;
 };
 export type BucketPolicy = readonly BucketStatement[];
 
@@ -43,16 +45,18 @@ export function fieldsOf(what: string, value: unknown, known?: string): Record<s
   return value as Record<string, unknown>;
 }
 
-/** Reads a string or a list of strings. With a `user`, it fills in the variables for that user's name. */
+/** Reads a string or a list of strings, and fills in its escapes. With a `user`, it fills in that name's variables too. */
 export function textsOf(what: string, value: unknown, user?: string): string[] {
   const texts = [value].flat().map((each) => (typeof each === "boolean" ? String(each) : each));
   if (texts.length === 0 || !texts.every((text) => typeof text === "string"))
     throw malformedPolicy(`${what} must be a string or a list of strings.`);
-  const filled = (text: string, name: string): string =>
-    user === undefined ? text : text.replace(USER_VARIABLES, () => name);
-  const variable = texts.find((text) => filled(text, "").includes("${"));
-  if (variable !== undefined) throw unsupportedInPolicy("variable in", variable);
-  return texts.map((text) => filled(text, user ?? ""));
+  return texts.map((text) =>
+    text.replace(/\$\{(?:([*?$])\}|(aws:user(?:name|id))\})?/g, (_, escaped, variable) => {
+      if (escaped !== undefined) return literalOf(escaped);
+      if (variable !== undefined && user !== undefined) return user;
+      throw unsupportedInPolicy("variable in", text);
+    }),
+  );
 }
 
 export function principalsOf(value: unknown): string[] {
@@ -63,6 +67,12 @@ export function principalsOf(value: unknown): string[] {
     return name;
   });
 }
+
+/** The principals of a stored policy's Allow statements. It compiles no pattern, so it is cheap. */
+export const allowedNamesIn = (text: string): string[] =>
+  [JSON.parse(text).Statement]
+    .flat()
+    .flatMap(({ Effect, Principal }) => (Effect === "Allow" ? principalsOf(Principal) : []));
 
 function actionsIn(text: string): string[] {
   const pattern = text.toLowerCase();
@@ -155,6 +165,7 @@ class Parser extends PatternCompiler {
       covers: (resource) => patterns.some((matches) => matches(resource)) !== isInverted,
       conditions,
       entries: named.map(({ text, all }) => ({ text, met: all.filter(isMet) })),
+      hasEscape: ESCAPE.test(JSON.stringify([Principal, Resource, NotResource, Condition])),
       needsFormat4:
         isInverted ||
         conditions.some(({ needsFormat4 }) => needsFormat4) ||
