@@ -97,4 +97,9 @@ export const identityMutants: readonly Mutant[] = [
     "signature?.version !== ALGORITHM",
     "signature === null",
   ]),
+  directory("namesake-inherits", "not given out again", [
+    "bucket !== undefined && this.isDeleted(name)",
+    "false",
+  ]),
+  directory("named-row-erased", "not given out again", ["!this.allowedIn.has(name)", "true"]),
 ];

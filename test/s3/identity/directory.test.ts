@@ -200,12 +200,45 @@ test("a mistake in the settings is found before the start, and its error shows n
     ["users: {app: {secret: hunter2-hunter2, policies: [typo]}}", 'no policy "typo"'],
     ["user: {}", 'has "user"'],
     ["- app", "must map names"],
+    ["users:\n  app: {secret: hunter2-hunter2}\n  'app' : {secret: hunter2-again}", '"app" twice'],
+    ['{"users":{"app":{"secret":"hunter2-hunter2"}},"users":{}}', '"users" twice'],
+    ["users:\n  app:\n    secret: hunter2-hunter2\n    secret: hunter2-again", '"secret" twice'],
     ["serviceAccounts: {job: {secret: hunter2-hunter2, parent: other}}", 'no user "other"'],
     ["serviceAccounts: {job: {secret: hunter2-hunter2, parent: root, expires: soon}}", "a time"],
   ]) {
     expect(() => parseIdentities(text, "root")).toThrow(words);
     expect(() => parseIdentities(text, "root")).not.toThrow("hunter2");
   }
+});
+
+test("equal names in different places, aliases and colons in values are no duplicates", () => {
+  const text = `users:
+  a: &usual { secret: "a: b, a: b", policies: [readonly] } # a: b
+  b:
+    <<: *usual
+    secret: ': "a": "a":'
+policies: { p: ${JSON.stringify(JSON.stringify(policy(statement("Allow", "s3:*"))))} }
+groups: { a: {}, "a:b": {}, "a:c": {} }`;
+  expect(parseIdentities(text, "root").users?.["b"]?.secret).toBe(': "a": "a":');
+  expect(() => parseIdentities(`${text}\npolicies: {}`, "root")).toThrow('"policies" twice');
+  expect(
+    parseIdentities("users: { a: { secret: &s long-secret } }\ngroups: { *s : {} }", "root").groups,
+  ).toEqual({ "long-secret": {} });
+});
+
+test("a deleted user's name is not given out again while a bucket's policy allows it something", async () => {
+  const bench = new Bench();
+  const naming = (effect: string) =>
+    statement(effect, "s3:GetObject", "docs/*", { Principal: { AWS: "alice" } });
+  // A restored policy may name a user that is yet to be created.
+  bench.bucketPolicy(naming("Allow"));
+  await bench.user("alice");
+  await bench.declare({ users: { alice: null } });
+  bench.table.deps.timeMs = () => Date.now() + 2 * 86_400_000;
+  await bench.user("bob");
+  expect(await refusalOf(bench.user("alice"))).toMatch(/^S3_CONFLICT: .* bucket docs/);
+  bench.bucketPolicy(naming("Deny"));
+  expect(await refusalOf(bench.user("alice"))).toBe("accepted");
 });
 
 test("the leader writes no identity before format 6", () => {

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { type AddressInfo, connect, createServer } from "node:net";
 import type * as sdk from "@aws-sdk/client-s3";
+import { S3Client } from "../../../src/engine/client/s3.ts";
 import { PASSWORD, startMinio, USER } from "../../interop/minio.ts";
 import { type Ready, UpBench } from "../../node/up-bench.ts";
 import { clientOf, MIB, ODD_KEY, objectsOf, putInParts, startS3, versionsOf } from "./stores.ts";
@@ -311,6 +312,47 @@ test.skipIf(lacksTools)(
       expect(await objectsOf(side, "copy")).toEqual(await objectsOf(own, "docs"));
       expect((await s3("sync", from, to)).stderr).toStartWith("0 files copied");
     }
+  },
+);
+
+test.skipIf(lacksTools)(
+  "headers with Unicode's white space reach MinIO, and come back with mc (needs minio and mc)",
+  async () => {
+    const wide = Buffer.from("\u3000a\u3000 b\u00a0à\u202f").toString("latin1");
+    const headers = { "x-amz-meta-by": wide, "content-type": `text/plain; name="${wide}"` };
+    const access = { accessKey: USER, secretKey: PASSWORD, region: "us-east-1" };
+    const there = new S3Client({ ...access, url: minio.endpoint }, 60_000);
+    const here = new S3Client({ ...ready.s3, url: ready.nodes[0]!.s3 }, 60_000);
+    await Promise.all([old, own].map((side) => side.createBucket({ Bucket: "wide" })));
+    for (const size of [1, 2 * MIB])
+      await here.headersOf({
+        method: "PUT",
+        path: `wide/${size}`,
+        headers,
+        body: "w".repeat(size),
+      });
+    const { status, stderr } = await s3("sync", "s3://wide", `${minio.endpoint}/wide`);
+    expect(status, stderr).toBe(0);
+    for (const path of ["wide/1", `wide/${2 * MIB}`])
+      expect(await there.headersOf({ method: "HEAD", path })).toMatchObject(headers);
+    await mc(`mc alias set new ${ready.nodes[0]!.s3} ${ready.s3.accessKey} ${ready.s3.secretKey}
+      mc cp old/wide/1 new/wide/back`);
+    expect(await here.headersOf({ method: "HEAD", path: "wide/back" })).toMatchObject(headers);
+  },
+);
+
+test.skipIf(lacksTools)(
+  "a dry run lists the identities that Cairn refuses (needs minio and mc)",
+  async () => {
+    await mc(`for user in józef a/b lifecycle fine; do mc admin user add old $user a-long-secret; done
+      mc admin user svcacct add old józef --access-key of-jozef --secret-key a-long-secret
+      mc admin user svcacct add old fine --access-key 'a*b' --secret-key a-long-secret`);
+    const [dry, real] = [await runImport("--dry-run"), await runImport()];
+    const ofKeys = (texts?: string[]) =>
+      texts!.filter((text) => /^(user|service account) /.test(text));
+    expect(ofKeys(real.differences)).toHaveLength(5);
+    expect(ofKeys(dry.differences)).toEqual(ofKeys(real.differences));
+    expect(ofKeys(dry.changes)).toEqual(ofKeys(real.changes));
   },
 );
 

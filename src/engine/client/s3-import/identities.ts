@@ -4,6 +4,8 @@
 import { inflateRawSync } from "node:zlib";
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { applyDeclaration, declarationIn } from "../../s3/identity/declaration.ts";
+import { scratchDirectory } from "../../s3/identity/directory.ts";
 import { requestCluster } from "../ask-in-turn.ts";
 import { withRetries } from "../retry.ts";
 import { IdentityPlan, type MinioExport } from "./identity-plan.ts";
@@ -26,13 +28,18 @@ export async function importIdentities(job: ImportJob, accessKey: string): Promi
   const { accessKey: rootKey } = await requestCluster(cluster, "GET /s3/access", timeoutMs);
   const named = await requestCluster(cluster, "GET /s3/identities", timeoutMs);
   const plan = new IdentityPlan(from, { ...named, keys, rootKey }, { mark, accessKey });
+  // A dry run takes its steps on a copy, which refuses what the cluster would.
+  const copy = scratchDirectory(keys);
+  for (const { name, text, isBuiltIn } of named.policies)
+    if (!isBuiltIn) copy.setPolicy(name, text);
+  for (const group of named.groups) copy.setGroup(group.name, group);
   const failed = new Set<string>();
   for (const { subject, text, changes, needs } of plan.steps) {
     const isDone = await attempt(job, subject, "it was not imported", async () => {
       const lacked = needs.find((each) => failed.has(each));
       if (lacked !== undefined) throw new EngineError("FAILED", `it needs the ${lacked}`);
-      if (!job.isDryRun)
-        await requestCluster(cluster, "POST /s3/identities", timeoutMs, { body: { changes } });
+      if (job.isDryRun) applyDeclaration(copy, declarationIn(changes), undefined);
+      else await requestCluster(cluster, "POST /s3/identities", timeoutMs, { body: { changes } });
       if (text !== null) await job.report("change", subject, text);
     });
     if (!isDone) failed.add(subject);

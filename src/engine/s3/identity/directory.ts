@@ -6,7 +6,7 @@
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { BUILT_IN_POLICIES, compactPolicy } from "../api/access/named-policy.ts";
-import type { Keyring } from "../api/auth/keys.ts";
+import { Keyring } from "../api/auth/keys.ts";
 import type { Random } from "../api/data/cipher.ts";
 import { S3Error } from "../api/errors.ts";
 import {
@@ -108,6 +108,8 @@ export class Directory {
   readonly keys = new RowMap(rowKeys.accessKey, keyRow);
   readonly groups = new RowMap(identityKeys.group, groupRow);
   readonly policies = new RowMap(identityKeys.policy, policyRow);
+  /** For each name that a bucket's policy allows something, one such bucket. It is read only if a key was deleted. */
+  readonly allowedIn = new Map<string, string>();
   readonly revision: number;
   readonly random: Random;
   private readonly keyring: Keyring;
@@ -131,6 +133,11 @@ export class Directory {
     const { parent, generation } = row.identity;
     const isOrphan = parent !== null && isParentGone(this.keys.get(parent), generation);
     return isOrphan ? null : (row as IdentityRow);
+  }
+
+  /** Whether a user or a service account of that name was deleted, and still has its row. */
+  isDeleted(name: string): boolean {
+    return Boolean(this.keys.get(name)?.identity) && this.find(name) === null;
   }
 
   /** All users and service accounts. */
@@ -233,6 +240,12 @@ export class Directory {
   setUser(name: string, change: UserChange): void {
     const old = this.find(name)?.identity ?? { ...NEW_IDENTITY, generation: this.revision + 1 };
     if (old.parent !== null) throw new IdentityError("name taken", `${name} is a service account`);
+    const bucket = this.allowedIn.get(name);
+    if (bucket !== undefined && this.isDeleted(name))
+      throw new IdentityError(
+        "name taken",
+        `${name} was deleted, and a new user would get its rights: first take it out of the policy of the bucket ${bucket}`,
+      );
     const groups = [...new Set(change.groups ?? old.groups)].sort();
     checkCount("groups for a user", groups.length, ATTACHED_COUNT_MAX);
     for (const group of groups) this.group(group);
@@ -263,9 +276,10 @@ export class Directory {
 
   /** Deletes some service accounts whose parent is gone, and erases some rows of keys deleted long ago. */
   tidy(): void {
-    const ended = this.keys.entries().filter(([name, row]) => row.identity && !this.find(name));
+    const ended = this.keys.entries().filter(([name]) => this.isDeleted(name));
     const due = ended.filter(
-      ([, { isRevoked, createdMs }]) => !isRevoked || createdMs + DELETED_KEPT_MS < this.nowMs,
+      ([name, { isRevoked, createdMs }]) =>
+        !isRevoked || (createdMs + DELETED_KEPT_MS < this.nowMs && !this.allowedIn.has(name)),
     );
     for (const [name, { isRevoked }] of due.slice(0, TIDIED_COUNT_MAX))
       if (isRevoked) this.keys.set(name, null);
@@ -318,4 +332,18 @@ export class Directory {
     const isSame = old && before && fromUtf8(before) === secretKey;
     return isSame ? old : this.keyring.seal({ accessKey, secretKey }, this.random);
   }
+}
+
+/** A directory with these keys that belongs to no cluster, on which changes can be tried out. */
+export function scratchDirectory(
+  keys: readonly { accessKey: string; identity?: Partial<Identity> | undefined }[],
+): Directory {
+  const zeros = (length: number): Uint8Array => new Uint8Array(length);
+  const directory = new Directory(0, 0, new Keyring(zeros(32)), zeros);
+  const row = { sealed: NO_VALUE, grants: [], createdMs: 0, isRevoked: false, name: null };
+  for (const { accessKey, identity: given } of keys) {
+    const identity = given ? { ...NEW_IDENTITY, ...given, generation: 0 } : null;
+    directory.keys.set(accessKey, { ...row, identity });
+  }
+  return directory;
 }

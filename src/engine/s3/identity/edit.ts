@@ -5,12 +5,15 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
+import { allowedNamesIn } from "../api/access/policy.ts";
+import { policyTextOf } from "../api/access/settings.ts";
 import type { Keyring } from "../api/auth/keys.ts";
 import type { Random } from "../api/data/cipher.ts";
 import { readBarrier, scanPages } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
 import { USERS_FORMAT } from "../metadata/format.ts";
 import { IDENTITY_WRITES_MAX, identityRevisionOf } from "../metadata/identities.ts";
+import { bucketRow, keyParts, prefixes } from "../metadata/schema.ts";
 import { Directory } from "./directory.ts";
 
 /** An attempt fails only if another change succeeds, so this many can be made at the same time. */
@@ -35,6 +38,14 @@ export function* readDirectory({ table, keyring, random }: IdentityEditor): Task
       for (const row of page) rows.load(row);
     });
   }
+  if (!directory.keys.entries().some(([name]) => directory.isDeleted(name))) return directory;
+  yield* scanPages(deps, prefixes.bucket, function* (page) {
+    for (const { key, value } of page) {
+      const text = deps.read((rows) => policyTextOf(rows, bucketRow.decode(value)));
+      for (const name of text === null ? [] : allowedNamesIn(text))
+        directory.allowedIn.set(name, keyParts.name(key));
+    }
+  });
   return directory;
 }
 

@@ -4,12 +4,9 @@
  * out and reported, and holds up neither the other entries nor the node.
  */
 import { EngineError } from "../../base/errors.ts";
-import { Keyring, PRESET_KEY_NAME } from "../api/auth/keys.ts";
-import { NO_VALUE } from "../metadata/rows.ts";
+import { PRESET_KEY_NAME } from "../api/auth/keys.ts";
 import { applyDeclaration, type Declaration, declarationIn } from "./declaration.ts";
-import { type AccountChange, Directory } from "./directory.ts";
-
-const zeros = (length: number): Uint8Array => new Uint8Array(length);
+import { type AccountChange, type Directory, scratchDirectory } from "./directory.ts";
 
 export type AppliedSettings = {
   /** Why entries were left out, each with the entry's path. */
@@ -79,15 +76,39 @@ function parseYaml(text: string): unknown {
   }
 }
 
+const NAME_END = /(?<=[^\s:,[{\\"'])(?:["'] *:| *:(?=\s))/g;
+
+/**
+ * Refuses a mapping that has a name twice, of which the parser keeps only the last. So the text is
+ * parsed again, with a number at the end of all that looks like a name.
+ */
+function checkNamesDiffer(text: string): void {
+  const check = (value: unknown): void => {
+    if (typeof value !== "object" || value === null) return;
+    const seen = new Set<string>();
+    for (const [key, inner] of Object.entries(value)) {
+      const name = key.replace(/~\d+~/g, "");
+      if (seen.has(name)) throw new EngineError("USAGE", `it has ${JSON.stringify(name)} twice`);
+      seen.add(name);
+      check(inner);
+    }
+  };
+  try {
+    check(Bun.YAML.parse(text.replace(NAME_END, (end, at) => `~${at}~${end}`)));
+  } catch (error) {
+    // The numbers break only rare forms, such as an alias for a name. Those stay unchecked.
+    if (!(error instanceof SyntaxError)) throw error;
+  }
+}
+
 /** Parses YAML or JSON. `ownKey` is the access key of the same settings, which may be a parent. Throws BAD_OPTION. */
 export function parseIdentities(text: string, ownKey: string | undefined): Declaration {
   try {
     const declaration = declarationIn(parseYaml(text));
-    const directory = new Directory(0, 0, new Keyring(zeros(32)), zeros);
-    const row = { sealed: NO_VALUE, grants: [], createdMs: 0, isRevoked: false };
-    if (ownKey !== undefined) directory.keys.set(ownKey, { ...row, name: null, identity: null });
+    const directory = scratchDirectory(ownKey === undefined ? [] : [{ accessKey: ownKey }]);
     const [fault] = applySettings(directory, declaration).conflicts;
     if (fault !== undefined) throw new EngineError("USAGE", fault);
+    checkNamesDiffer(text);
     return declaration;
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
