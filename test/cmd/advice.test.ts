@@ -52,3 +52,12 @@ test("every section that a message points to exists", () => {
   const dead = pointers.filter(([, title, page]) => !read(page!).includes(`# ${title}\n`));
   expect(dead.map(([pointer]) => pointer)).toEqual([]);
 });
+
+test.each(["key", "user"])(
+  "`s3 %s rotate` is answered with the command for a new secret",
+  (noun) => {
+    const [, line = ""] =
+      new RegExp(`cairn (s3 ${noun} [^\`]*)`).exec(refusalOf(`s3 ${noun} rotate app`) ?? "") ?? [];
+    expect([line, refusalOf(line)]).toEqual([expect.stringContaining(`s3 ${noun} update`), null]);
+  },
+);

@@ -11,6 +11,10 @@ import type { CommandSpec } from "./spec.ts";
 /** A verb that several groups have is looked for in these first. */
 const LIKELY_GROUPS = ["kv", "s3", "volume", "backup", "node", "log"];
 
+/** Other groups have the verb `rotate`, but none of them rotates an access key. */
+const ROTATION_ADVICE =
+  "create a new key and then delete the old one. A user gets a new secret with `cairn s3 user update NAME --secret-key-file FILE`, and a service account with `cairn s3 key update KEY --secret-key-file FILE`";
+
 /** Builds the refusal of an unknown or incomplete command. */
 export function unknownCommand(words: CommandWords, specs: readonly CommandSpec[]): Refusal {
   const group = groupOf(words, specs);
@@ -29,7 +33,10 @@ export function unknownCommand(words: CommandWords, specs: readonly CommandSpec[
     );
     return new Refusal("USAGE", `a subcommand is missing: ${choices}`, guesses, { group });
   }
-  const unknown = `unknown command ${JSON.stringify(words.slice(0, group.length + 1).join(" "))}`;
+  const typed = [...group, word].join(" ");
+  const unknown = `unknown command ${JSON.stringify(typed)}`;
+  if (/^s3 (key|user) rotate$/.test(typed))
+    return new Refusal("USAGE", `${unknown}: ${ROTATION_ADVICE}`, [], { group });
   const message = group.length === 0 ? unknown : `${unknown}: ${choices}`;
   return new Refusal("USAGE", message, guessesFor(group, rest, specs), { group });
 }
