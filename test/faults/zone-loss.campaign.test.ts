@@ -12,15 +12,19 @@ test("all four services survive the loss of a zone, with everything that they ac
   await using live = await new SettingsCluster().reserve(NAMES);
   for (const [name, zone] of Object.entries(ZONES)) live.begin(name, NAMES, { zone });
   await live.formed(NAMES);
-  await live.says("a", "first checkpoint signed");
+  await overviewOnce(live, "c", ({ log }) => log?.signing === "ok");
   const load = await ServiceLoad.prepare(live);
-  await overviewOnce(live, "c", isSafe);
   await eventually(
-    () =>
-      Bun.file(live.path("a", "merge", "elsewhere"))
+    async () => {
+      // On a busy machine the role may have failed over. It has to be in the zone that is lost.
+      const { log } = await overviewOnce(live, "c", isSafe);
+      if (log?.primary !== "a") return (await live.run("log", "promote", "a", "--yes")).stderr;
+      return Bun.file(live.path("a", "merge", "elsewhere"))
         .text()
-        .catch(String),
+        .catch(String);
+    },
     (awaited) => awaited.includes(JSON.stringify(["c", "d", "e"])),
+    120_000,
   );
 
   await load.start("c");
