@@ -1,13 +1,15 @@
 /**
  * Compares the keys of a bucket with those of its source, and brings them up to date by `planHistory`.
  */
+
 import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import { mapInOrder } from "../../base/in-order.ts";
 import { ALGORITHM_NAMES, checksumHeaderOf } from "../../s3/api/body/checksums.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { NO_RETENTION_HEADERS } from "../../s3/api/lock/headers.ts";
-import { IMPORT_HEADER, tagXml } from "../../s3/api/objects/attributes.ts";
+import { IMPORT_HEADER } from "../../s3/api/objects/attributes.ts";
+import { putAttribute, tagUpdates } from "../copier/attributes.ts";
 import { type BucketListing, type ListedVersion, listVersions } from "../copier/listing.ts";
 import {
   activeLocksOf,
@@ -16,9 +18,8 @@ import {
   LOCK_MODE,
   LOCK_UNTIL,
   type RemoteObject,
-  TAG_COUNT,
 } from "../copier/remote-copy.ts";
-import { ENCRYPTION, storedHeadersOf, taggingOf } from "../copier/server-copy.ts";
+import { ENCRYPTION, storedHeadersOf } from "../copier/server-copy.ts";
 import { compareNames } from "../copier/side.ts";
 import { unlessRefused } from "../other-store.ts";
 import { HttpRefusal, isTransient, withRetries } from "../retry.ts";
@@ -277,18 +278,12 @@ export class ObjectImporter {
   ): Promise<void> {
     const [from, to] = [this.objectOf("source", original), this.objectOf("target", present)];
     const wants = await headOf(from, { "if-match": original.etag });
+    const copied = { from, to, wants, has };
     const put = async (resource: string, body: string): Promise<void> => {
-      const query = { [resource]: "", ...versionQuery(to.versionId) };
-      if (!this.job.isDryRun)
-        await to.client.headersOf({ method: "PUT", path: to.path, query, body });
+      if (!this.job.isDryRun) await putAttribute(copied, { resource, body });
       this.job.tally.updated++;
     };
-    if (Number(wants[TAG_COUNT]) > 0 || Number(has[TAG_COUNT]) > 0) {
-      const tagging = await taggingOf(from);
-      const tags = Array.from(new URLSearchParams(tagging), ([name, value]) => ({ name, value }));
-      if (tagging !== (await taggingOf(to)))
-        await put("tagging", element("Tagging", element("TagSet", ...tags.map(tagXml))));
-    }
+    for (const { resource, body } of await tagUpdates(copied)) await put(resource, body);
     // No request bypasses a retention, so Cairn refuses one that is weaker than its own.
     const [wanted, held] = [activeLocksOf(wants), activeLocksOf(has)];
     if (LEGAL_HOLD in wanted && !(LEGAL_HOLD in held))
