@@ -161,8 +161,8 @@ export function trimFeeds(rows: S3Rows, { feeds, keptCount }: CommandOf<"feed-tr
 }
 
 /**
- * Appends a gap to every feed of a restored cluster, since subscribers may have seen changes that the
- * restore took back. They get new IDs, so that no acknowledgement of the lost history counts.
+ * Appends a gap to every feed of a restored or recovered cluster, since subscribers may have seen changes
+ * that are lost. They get new IDs, so that no acknowledgement of the lost history counts.
  */
 export function markRestore(rows: S3Rows, timeMs: number): void {
   const stamp = stampOf(rows.version + 1, 0) ?? 0;
