@@ -155,7 +155,7 @@ async function readWithoutScheme(typed: TypedPlaces, reading: Reading): Promise<
   if (hasPath || (isUpload && remote !== null) || isInBuckets)
     throw new Refusal("USAGE", "the source or the target must begin with s3://", corrections);
   const missing = remote === SCHEME + source ? target : typed[side];
-  const message = `${quoteIfUnsafe(missing)} is ${missing === source ? "no local file, and " : ""}in no bucket`;
+  const message = `NoSuchBucket: ${quoteIfUnsafe(missing)} is ${missing === source ? "no local file, and " : ""}in no bucket`;
   throw new Refusal("NOT_FOUND", `${message}; a bucket is written s3://BUCKET/KEY`, corrections);
 }
 
