@@ -21,6 +21,7 @@ import { listenS3 } from "../s3/port.ts";
 const AT = { host: "127.0.0.1", port: 0 };
 const HEAD_MS = 1_000;
 const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+const LAST_GET = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
 const servers = {
   HTTP: (body: Uint8Array, entrance: AcceptPolicy) =>
@@ -166,20 +167,39 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
       await eventually(server.held, (count) => count === 0);
     });
 
-    test.each([1, 24])("a slow reader gets all of %d MiB", async (mebibytes) => {
-      const bodyBytes = mebibytes * 1_024 * 1_024;
-      await using server = await serve(bodyBytes);
-      const socket = server.secure();
-      socket.write(GET);
-      let bytes = 0;
-      const startMs = performance.now();
-      for await (const chunk of socket) {
-        bytes += chunk.length;
-        const aheadMs = startMs + (2 * HEAD_MS * bytes) / bodyBytes - performance.now();
-        if (aheadMs > 0) await Bun.sleep(aheadMs);
-      }
-      expect(bytes).toBeGreaterThan(bodyBytes);
-      await eventually(server.held, (count) => count === 0);
-    });
+    if (kind === "S3")
+      test("a client that keeps its side open after its last response loses its place", async () => {
+        await using server = await serve(1);
+        const socket = server.secure().on("error", () => {});
+        socket.allowHalfOpen = true;
+        socket.write(LAST_GET);
+        await new Promise((resolve) => socket.resume().on("end", resolve));
+        await eventually(server.held, (count) => count === 0);
+        socket.destroy();
+      });
+
+    test.each([
+      [1, "stays open", GET],
+      [24, "stays open", GET],
+      [1, "closes", LAST_GET],
+      [24, "closes", LAST_GET],
+    ])(
+      "a slow reader gets all of %d MiB on a connection that %s",
+      async (mebibytes, _, request) => {
+        const bodyBytes = mebibytes * 1_024 * 1_024;
+        await using server = await serve(bodyBytes);
+        const socket = server.secure();
+        socket.write(request);
+        let bytes = 0;
+        const startMs = performance.now();
+        for await (const chunk of socket) {
+          bytes += chunk.length;
+          const aheadMs = startMs + (2 * HEAD_MS * bytes) / bodyBytes - performance.now();
+          if (aheadMs > 0) await Bun.sleep(aheadMs);
+        }
+        expect(bytes).toBeGreaterThan(bodyBytes);
+        await eventually(server.held, (count) => count === 0);
+      },
+    );
   });
 });

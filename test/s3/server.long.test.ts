@@ -124,6 +124,29 @@ test("a slow download outlives the deadlines for heads, uploads and idle connect
   expect(bodyOf(await text).length).toBe(64 * PIECE_BYTES);
 });
 
+test("the last response of a connection ends whole, also if its client sends more before it reads", async () => {
+  const { state, answer } = download(2);
+  await using server = await serve({}, answer);
+  const socket = server.open(GET).pause();
+  await state.closed.promise;
+  await Bun.sleep(50);
+  await new Promise((resolve) => socket.write("\r\n", resolve));
+  const text = untilClosed(socket);
+  socket.resume();
+  expect(bodyOf(await text).length).toBe(2 * PIECE_BYTES);
+});
+
+test("a client that reads its last response only after the idle deadline still gets all of it", async () => {
+  const { state, answer } = download(2);
+  await using server = await serve({ keepAliveMs: 50 }, answer);
+  const socket = server.open(GET).pause();
+  await state.closed.promise;
+  await Bun.sleep(500);
+  const text = untilClosed(socket);
+  socket.resume();
+  expect(bodyOf(await text).length).toBe(2 * PIECE_BYTES);
+});
+
 test("a header value loses its outer spaces and tabs, and no other byte", async () => {
   await using server = await serve({}, async ({ headers }) => ({
     status: 200,

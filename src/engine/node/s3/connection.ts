@@ -189,7 +189,7 @@ export class S3Connection implements ExchangeConnection {
         new EngineError("TIMEOUT", `the client read nothing for ${limits.stallMs} ms`),
       );
       this.cut();
-    } else if (exchange === null && this.phase === "open") this.hangUp();
+    } else if (exchange === null) this.hangUp();
     else this.cut();
   }
 
@@ -254,7 +254,7 @@ export class S3Connection implements ExchangeConnection {
     if (head === null) return;
     if (typeof head === "number") {
       this.write(Buffer.from(headText(head, { "content-length": "0" }, true)));
-      this.linger();
+      this.linger(this.options.limits.lingerMs);
       return;
     }
     const exchange = new Exchange(head, this, this.options);
@@ -304,10 +304,12 @@ export class S3Connection implements ExchangeConnection {
     }
     if (this.phase !== "open") return;
     exchange.isDiscarding = true;
-    if (!exchange.isWhole && isLast) this.linger();
-    else if (isLast || this.isClosing) this.hangUp();
+    const { lingerMs, keepAliveMs } = this.options.limits;
+    if (!exchange.isWhole && isLast) this.linger(lingerMs);
+    else if (this.isClosing) this.hangUp();
+    else if (isLast) this.linger(keepAliveMs);
     else if (exchange.isWhole) this.finish();
-    else this.expect(this.options.limits.lingerMs);
+    else this.expect(lingerMs);
     this.regulate();
   }
 
@@ -385,13 +387,16 @@ export class S3Connection implements ExchangeConnection {
     this.over();
   }
 
-  /** Delays the close, since a client that is still sending might otherwise see a reset instead of the response. */
-  private linger(): void {
+  /**
+   * Waits for the client to close first. The kernel resets a closed socket, and drops the end of the
+   * response, if more input arrives or the machine runs short of memory for sockets.
+   */
+  private linger(withinMs: number): void {
     this.phase = "lingers";
     this.inbox = NOTHING;
     this.exchange = null;
     this.options.socket.shutdown();
-    this.expect(this.options.limits.lingerMs);
+    this.expect(withinMs);
   }
 
   /**
