@@ -1,12 +1,12 @@
 /** Backups and published copies of made-up logs, and restores of them without any process. */
 import { join } from "node:path";
-import { planLogRestore } from "../../src/engine/backup/log-plan.ts";
 import { BlobStore } from "../../src/engine/backup/repository/blobs.ts";
 import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import { writeBlobList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import type { OpenBackup } from "../../src/engine/backup/repository/repository.ts";
-import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
+import { restoreCluster } from "../../src/engine/backup/restore/cluster.ts";
+import { planLogRestore } from "../../src/engine/backup/restore/log-plan.ts";
 import { fromUtf8, joinBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";

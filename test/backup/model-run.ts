@@ -12,8 +12,8 @@ import {
   passphraseFrom,
   repositoryIn,
 } from "../../src/cmd/backup/options.ts";
-import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
-import { restoreVolume } from "../../src/engine/backup/restore-volume.ts";
+import { restoreCluster } from "../../src/engine/backup/restore/cluster.ts";
+import { restoreVolume } from "../../src/engine/backup/restore/volume.ts";
 import {
   nextBelow,
   nextChance,

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { ProvenTiles } from "../../src/engine/client/proven-tiles.ts";
+import { ProvenTiles } from "../../src/engine/client/log/proven-tiles.ts";
 import { checkConsistency, checkInclusion } from "../../src/engine/log/format/proof.ts";
 import { LogReader } from "../../src/engine/log/format/reader.ts";
 import { localLogSource } from "../../src/engine/log/format/reader-source.ts";

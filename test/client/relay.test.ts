@@ -12,7 +12,7 @@ import { S3Client } from "../../src/engine/client/s3.ts";
 import { type HttpHandler, jsonAnswer } from "../../src/engine/http/types.ts";
 import type { NodeConfig } from "../../src/engine/node/config/config.ts";
 import type { TlsFiles } from "../../src/engine/node/config/security-config.ts";
-import { withRelay } from "../../src/engine/node/daemon/relay-route.ts";
+import { withRelay } from "../../src/engine/node/daemon/admin/relay-route.ts";
 import { callAdminPort } from "../../src/engine/node/http/admin-client.ts";
 import { readCertificate } from "../../src/engine/node/http/certificate.ts";
 import { useClusterAccess } from "../../src/engine/node/http/client-trust.ts";

@@ -2,7 +2,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { urlSource } from "../../src/engine/client/log.ts";
+import { urlSource } from "../../src/engine/client/log/client.ts";
 import { HttpRefusal, retryingSource } from "../../src/engine/client/retry.ts";
 
 /** By path, the statuses of the next answers. The last one stays. */

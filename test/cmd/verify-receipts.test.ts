@@ -7,7 +7,7 @@ import { type ReceiptRequest, verifyReceipts } from "../../src/cmd/log/verify-re
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
 import type { EngineError } from "../../src/engine/base/errors.ts";
-import { findLeaves } from "../../src/engine/client/find-leaves.ts";
+import { findLeaves } from "../../src/engine/client/log/find-leaves.ts";
 import { verifyCheckpoint } from "../../src/engine/log/format/log-key.ts";
 import { leafHash } from "../../src/engine/log/format/merkle.ts";
 import { parseVkey, vkeyOf } from "../../src/engine/log/format/note.ts";

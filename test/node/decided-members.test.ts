@@ -18,7 +18,7 @@ import {
   memberAddressRow,
   memberKeysRow,
   putMap,
-} from "../../src/engine/paxos/cluster-map.ts";
+} from "../../src/engine/paxos/cluster/cluster-map.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 import { eventually } from "../cluster/eventually.ts";

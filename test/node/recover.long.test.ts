@@ -14,10 +14,10 @@ import {
   initialMap,
   type PaxosMember,
   putMap,
-} from "../../src/engine/paxos/cluster-map.ts";
+} from "../../src/engine/paxos/cluster/cluster-map.ts";
+import { CLOCK_VERSIONS_FROM } from "../../src/engine/paxos/cluster/version-jump.ts";
 import { paxosEntry, putAccepted } from "../../src/engine/paxos/records.ts";
 import { storedView } from "../../src/engine/paxos/services/view.ts";
-import { CLOCK_VERSIONS_FROM } from "../../src/engine/paxos/version-jump.ts";
 import { changesFrom, currentSubscriber, subscribersIn } from "../../src/engine/s3/feed/read.ts";
 import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { versionOf } from "../../src/engine/s3/metadata/schema.ts";

@@ -10,7 +10,7 @@ import {
   stepAside,
 } from "../../src/engine/operations/drain.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
-import type { DrainReservation } from "../../src/engine/paxos/reservation.ts";
+import type { DrainReservation } from "../../src/engine/paxos/cluster/reservation.ts";
 import type { VolumeNode } from "../../src/engine/volume/node.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf } from "../admin/made-up.ts";
 

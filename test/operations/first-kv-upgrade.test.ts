@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { KV_FORMAT } from "../../src/engine/kv/schema.ts";
 import { Finalizer } from "../../src/engine/operations/finalize.ts";
-import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
+import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/cluster/finalized.ts";
 
 /** The first upgrade on a cluster with these rows, in which `doubt` is what asking the members gives. */
 function firstUpgrade(rows: readonly { key: Uint8Array }[], doubt: string | null) {

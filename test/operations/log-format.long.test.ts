@@ -7,7 +7,7 @@ import { immediateTask, spawn } from "../../src/engine/host/task.ts";
 import { hasBundleFormat, isLogUpgradeDue } from "../../src/engine/log/merge/log-format.ts";
 import type { NodeParts } from "../../src/engine/operations/deps.ts";
 import { Finalizer } from "../../src/engine/operations/finalize.ts";
-import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
+import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/cluster/finalized.ts";
 import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
 import type { NodeSim } from "../../src/engine/sim/node/area.ts";

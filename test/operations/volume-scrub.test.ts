@@ -9,8 +9,8 @@ import { VolumeScrub } from "../../src/engine/operations/volume-scrub.ts";
 import { injectBitRot } from "../../src/engine/sim/volume/rot.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { CompareResult } from "../../src/engine/volume/commands.ts";
-import { createVolume } from "../../src/engine/volume/operator.ts";
-import { commandOwner } from "../../src/engine/volume/owner-calls.ts";
+import { createVolume } from "../../src/engine/volume/operator/operator.ts";
+import { commandOwner } from "../../src/engine/volume/operator/owner-calls.ts";
 import { memoryNotes } from "../host/memory-notes.ts";
 import { a, BLOCK, b, c, direct, served } from "../sim/served-volume.ts";
 

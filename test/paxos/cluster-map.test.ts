@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { decodeMap, majorityOf, putMap } from "../../src/engine/paxos/cluster-map.ts";
-import { reservationIn } from "../../src/engine/paxos/reservation.ts";
+import { decodeMap, majorityOf, putMap } from "../../src/engine/paxos/cluster/cluster-map.ts";
+import { reservationIn } from "../../src/engine/paxos/cluster/reservation.ts";
 
 const member = (id: string, number: number) => ({
   id: nodeId(id),

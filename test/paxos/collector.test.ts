@@ -4,7 +4,7 @@
 
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { type PaxosMember, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { type PaxosMember, putMap } from "../../src/engine/paxos/cluster/cluster-map.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { batchHash, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { AnswerOf } from "../../src/engine/wire/messages.ts";

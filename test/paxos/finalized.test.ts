@@ -7,9 +7,9 @@ import {
   placesOf,
   putMap,
   SETTINGS_FORMAT,
-} from "../../src/engine/paxos/cluster-map.ts";
-import { isFinalized, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
-import { reservationIn } from "../../src/engine/paxos/reservation.ts";
+} from "../../src/engine/paxos/cluster/cluster-map.ts";
+import { isFinalized, PUT_FINALIZED } from "../../src/engine/paxos/cluster/finalized.ts";
+import { reservationIn } from "../../src/engine/paxos/cluster/reservation.ts";
 import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
 import { whyFormatTooNew } from "../../src/engine/paxos/services/formats.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../../src/engine/paxos/services/overlay.ts";

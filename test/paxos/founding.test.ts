@@ -6,7 +6,7 @@ import {
   Founder,
   firstStartAnswer,
   inferPriorUse,
-} from "../../src/engine/paxos/founding.ts";
+} from "../../src/engine/paxos/cluster/founding.ts";
 import { refused } from "../../src/engine/wire/messages.ts";
 
 const ABSENT = { kind: "absent", detail: "does not run" };

@@ -1,13 +1,13 @@
 /** Version numbers after a recovery, and the S3 stamps that are made from them. */
 import { expect, test } from "bun:test";
 import { CLIENT, nodeId } from "../../src/engine/base/ids.ts";
-import { evaluate } from "../../src/engine/paxos/services/services.ts";
-import type { View } from "../../src/engine/paxos/services/view.ts";
 import {
   CLOCK_VERSIONS_FROM,
   PLAIN_VERSIONS_END,
   versionJumpFrom,
-} from "../../src/engine/paxos/version-jump.ts";
+} from "../../src/engine/paxos/cluster/version-jump.ts";
+import { evaluate } from "../../src/engine/paxos/services/services.ts";
+import type { View } from "../../src/engine/paxos/services/view.ts";
 import { commands } from "../../src/engine/s3/metadata/commands.ts";
 import { parseStampId, stampId, stampOf, versionOf } from "../../src/engine/s3/metadata/schema.ts";
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";

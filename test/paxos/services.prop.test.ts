@@ -14,7 +14,7 @@ import {
   memberAddressRow,
   memberKeysRow,
   putMap,
-} from "../../src/engine/paxos/cluster-map.ts";
+} from "../../src/engine/paxos/cluster/cluster-map.ts";
 import type { PaxosCommand } from "../../src/engine/paxos/services/command.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services/services.ts";

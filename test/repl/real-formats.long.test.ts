@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { settingsOf } from "../../src/engine/paxos/cluster-map.ts";
+import { settingsOf } from "../../src/engine/paxos/cluster/cluster-map.ts";
 import { problemsIn } from "../capture/world.ts";
 import { unpackCluster } from "../cluster/stored.ts";
 import { RealSession } from "./troubled-cluster.ts";

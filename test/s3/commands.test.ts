@@ -5,7 +5,11 @@ import fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
-import { PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../../src/engine/paxos/finalized.ts";
+import {
+  PUT_FINALIZED,
+  RELEASE_FORMAT,
+  ZONES_FORMAT,
+} from "../../src/engine/paxos/cluster/finalized.ts";
 import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";

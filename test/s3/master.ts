@@ -2,7 +2,7 @@
 import { expect } from "bun:test";
 import { u64be } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { initialMap, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { initialMap, putMap } from "../../src/engine/paxos/cluster/cluster-map.ts";
 import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { overlaid, type View } from "../../src/engine/paxos/services/view.ts";
 import {

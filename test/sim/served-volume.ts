@@ -12,7 +12,7 @@ import type { Disk, IoError } from "../../src/engine/volume/disk.ts";
 import { cloneSnapshot, type SnapshotRequest } from "../../src/engine/volume/layers/operator.ts";
 import { readBytes } from "../../src/engine/volume/layers/transfer.ts";
 import { needsCleanup, treeOf } from "../../src/engine/volume/layers/tree.ts";
-import { recoverVolume } from "../../src/engine/volume/operator.ts";
+import { recoverVolume } from "../../src/engine/volume/operator/operator.ts";
 import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { bodyBytes, DATA, HOLE } from "../../src/engine/wire/volume-messages.ts";
 

@@ -16,7 +16,7 @@ import {
 import { requestExtents } from "../../src/engine/volume/layers/snapshot-disk.ts";
 import { changedRanges } from "../../src/engine/volume/layers/transfer.ts";
 import { EXTENT_BLOCKS } from "../../src/engine/volume/mirror/table-page.ts";
-import { deleteVolume } from "../../src/engine/volume/operator.ts";
+import { deleteVolume } from "../../src/engine/volume/operator/operator.ts";
 import { AREA_BLOCKS } from "../../src/engine/wire/volume-layers.ts";
 import { a, BLOCK, b, byteAt, c, served } from "./served-volume.ts";
 

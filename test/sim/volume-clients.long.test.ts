@@ -9,8 +9,8 @@ import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { nextHolderOf } from "../../src/engine/volume/access.ts";
 import type { MapEdit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
-import { editVolume } from "../../src/engine/volume/operator.ts";
-import { clientTagOf } from "../../src/engine/volume/owner/generations.ts";
+import { editVolume } from "../../src/engine/volume/operator/operator.ts";
+import { clientTagOf } from "../../src/engine/volume/owner/clients/generations.ts";
 import { DATA } from "../../src/engine/wire/volume-messages.ts";
 
 const KIB = 1_024;

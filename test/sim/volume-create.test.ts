@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { VolumeCluster } from "../../src/engine/sim/volume/cluster.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
-import { createVolume } from "../../src/engine/volume/operator.ts";
+import { createVolume } from "../../src/engine/volume/operator/operator.ts";
 
 const [a, c] = [nodeId("a"), nodeId("c")];
 

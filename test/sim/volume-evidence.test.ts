@@ -3,8 +3,8 @@ import { expect, spyOn, test } from "bun:test";
 import { Future } from "../../src/engine/host/task.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { tombstoneNames } from "../../src/engine/volume/names.ts";
-import { createVolume, deleteVolume } from "../../src/engine/volume/operator.ts";
-import { CompleteVolumes, restoreIdOf } from "../../src/engine/volume/restoring.ts";
+import { createVolume, deleteVolume } from "../../src/engine/volume/operator/operator.ts";
+import { CompleteVolumes, restoreIdOf } from "../../src/engine/volume/operator/restoring.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { BLOCK, c, served } from "./served-volume.ts";
 

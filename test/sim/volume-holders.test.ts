@@ -8,8 +8,8 @@ import { admitsWriter, claimExclusive, exclusiveStatus } from "../../src/engine/
 import { applyMapEdit, type MapEdit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { NO_HOLDER } from "../../src/engine/volume/map.ts";
-import { editVolume } from "../../src/engine/volume/operator.ts";
-import { attachmentTag, clientTagOf } from "../../src/engine/volume/owner/generations.ts";
+import { editVolume } from "../../src/engine/volume/operator/operator.ts";
+import { attachmentTag, clientTagOf } from "../../src/engine/volume/owner/clients/generations.ts";
 import { DATA, DETACHED_MAX } from "../../src/engine/wire/volume-messages.ts";
 
 const [a, b, c] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];

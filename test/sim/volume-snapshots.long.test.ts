@@ -13,7 +13,7 @@ import {
 } from "../../src/engine/volume/layers/operator.ts";
 import { changedRanges } from "../../src/engine/volume/layers/transfer.ts";
 import { readySnapshots, SINGLE_LAYER } from "../../src/engine/volume/layers/tree.ts";
-import { commandOwner } from "../../src/engine/volume/owner-calls.ts";
+import { commandOwner } from "../../src/engine/volume/operator/owner-calls.ts";
 import { a, BLOCK, b, byteAt, c, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);

@@ -10,7 +10,7 @@ import {
   takeSnapshot,
 } from "../../src/engine/volume/layers/operator.ts";
 import { treeOf } from "../../src/engine/volume/layers/tree.ts";
-import { deleteVolume } from "../../src/engine/volume/operator.ts";
+import { deleteVolume } from "../../src/engine/volume/operator/operator.ts";
 import { AREA_BLOCKS } from "../../src/engine/wire/volume-layers.ts";
 import { DATA } from "../../src/engine/wire/volume-messages.ts";
 import { a, BLOCK, b, byteAt, c, served } from "./served-volume.ts";

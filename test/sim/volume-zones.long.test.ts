@@ -6,7 +6,7 @@ import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { VolumeLimits } from "../../src/engine/volume/host.ts";
-import { createVolume } from "../../src/engine/volume/operator.ts";
+import { createVolume } from "../../src/engine/volume/operator/operator.ts";
 import { nodesOf, rankForMirrors } from "../../src/engine/volume/placement.ts";
 import type { VolumeMap } from "../../src/engine/wire/volume-messages.ts";
 import { a, BLOCK, c, direct } from "./served-volume.ts";

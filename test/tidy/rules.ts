@@ -77,7 +77,7 @@ const BANNED_NAMES =
 const PAXOS_CORE = /^src\/engine\/paxos\/core\//;
 /** None of these files has or imports the state of pacing, applying or clients. */
 const FOR_PAXOS_CORE =
-  /^src\/engine\/(base\/(bytes|effects|ids|invariant)|store\/keys|wire\/messages|paxos\/(core\/[\w-]+|ballot|cluster-map|services\/(command|overlay)))\.ts$/;
+  /^src\/engine\/(base\/(bytes|effects|ids|invariant)|store\/keys|wire\/messages|paxos\/(core\/[\w-]+|ballot|cluster\/cluster-map|services\/(command|overlay)))\.ts$/;
 /** The compiler guards the core's other fields, but cannot keep a map or an entry from being changed. */
 const PAXOS_CORE_WRITE =
   /\b(?:accepted|lasts|accepts|maps|leases|heldUntilMs)\.(?:set|delete|clear|push|shift)\(|\.stored = /g;

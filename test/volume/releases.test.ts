@@ -4,7 +4,7 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { immediateTask, toPromise } from "../../src/engine/host/task.ts";
 import { type VolumeCalls, volumeFailed } from "../../src/engine/volume/calls.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
-import { checkUpgraded } from "../../src/engine/volume/owner-calls.ts";
+import { checkUpgraded } from "../../src/engine/volume/operator/owner-calls.ts";
 import { PeerReleases } from "../../src/engine/volume/releases.ts";
 
 const C = "c" as NodeId;

@@ -192,7 +192,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/directory/cluster-folder.ts");
   const { OLD_CONFIG_FILE } = await import("../../engine/node/directory/cluster-folder.ts");
   const { mustBeRestorableDir, restoreCluster } = await import(
-    "../../engine/backup/restore-cluster.ts"
+    "../../engine/backup/restore/cluster.ts"
   );
   const request = await requestIn(ctx);
   if (request.dir === undefined)
@@ -212,7 +212,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
     throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
   await mustBeRestorableDir(dir);
-  const { planLogRestore } = await import("../../engine/backup/log-plan.ts");
+  const { planLogRestore } = await import("../../engine/backup/restore/log-plan.ts");
   const { withSigningKey, mustBeNewOrigin } = await import("../../engine/backup/log-key.ts");
   const { readSeedFile } = await import("../../engine/node/config/identity-file.ts");
   const { "log-key": keyFile, "new-log-key": allowsNew, "new-log": newOrigin } = ctx.options;
@@ -326,11 +326,11 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
   const done = { backup: backup.number, kind, name, as: into.name };
   const text = `restored the ${kind} ${name} of backup ${backup.number}${into.name === name ? "" : ` as ${into.name}`}`;
   if (kind === "bucket") {
-    const { restoreBucket } = await import("../../engine/backup/restore-bucket.ts");
+    const { restoreBucket } = await import("../../engine/backup/restore/bucket.ts");
     const versions = await restoreBucket(backup, name, into);
     return ctx.answer({ ...done, versions }, `${text}: ${pluralized(versions, "object version")}`);
   }
-  const { restoreVolumeLive } = await import("../../engine/backup/restore-volume.ts");
+  const { restoreVolumeLive } = await import("../../engine/backup/restore/volume.ts");
   const { volumes } = backup.manifest;
   const volume = volumes.find((each) => each.name === name);
   if (volume === undefined)

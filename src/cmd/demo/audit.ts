@@ -10,7 +10,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { auditBucket, auditErrorOf } from "../../engine/client/audit/run.ts";
 import { createLogTrust } from "../../engine/client/audit/trust.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
-import { urlSource } from "../../engine/client/log.ts";
+import { urlSource } from "../../engine/client/log/client.ts";
 import { S3Client } from "../../engine/client/s3.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { openObjectProof } from "../../engine/s3/audit/proof.ts";

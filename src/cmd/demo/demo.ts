@@ -10,7 +10,7 @@
 import { setTimeout } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
-import { requestLog } from "../../engine/client/log.ts";
+import { requestLog } from "../../engine/client/log/client.ts";
 import { toPromise } from "../../engine/host/task.ts";
 import { checkReceipt } from "../../engine/log/merge/storage/check-receipt.ts";
 import { pause } from "../../engine/node/os/pause.ts";

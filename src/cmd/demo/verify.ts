@@ -6,7 +6,7 @@
 
 import { equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { requestLog, urlSource } from "../../engine/client/log.ts";
+import { requestLog, urlSource } from "../../engine/client/log/client.ts";
 import { type Checkpoint, openCheckpoint } from "../../engine/log/format/checkpoint.ts";
 import { cosignedAt } from "../../engine/log/format/cosignature.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";

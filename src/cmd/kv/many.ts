@@ -27,7 +27,7 @@ import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { type JsonFields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
 import { NO_EFFECT_CODES } from "../../engine/operations/round-robin.ts";
-import { restoreIdOf } from "../../engine/volume/restoring.ts";
+import { restoreIdOf } from "../../engine/volume/operator/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 

@@ -11,7 +11,7 @@ import {
   mostInformativeError,
   requestLog,
   withAddressFirst,
-} from "../../engine/client/log.ts";
+} from "../../engine/client/log/client.ts";
 import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
 import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";

@@ -9,7 +9,7 @@
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { openLogAccess } from "../../engine/client/log.ts";
+import { openLogAccess } from "../../engine/client/log/client.ts";
 import { bundleOffsets, encodeBundle, LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import { leafHashesAt } from "../../engine/log/format/merkle.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";

@@ -3,8 +3,8 @@
  */
 
 import { toHex } from "../../engine/base/bytes.ts";
-import { knownCosigners, openLogAccess } from "../../engine/client/log.ts";
-import { cosignedBy, freshestLogSource, readHead } from "../../engine/client/log-head.ts";
+import { knownCosigners, openLogAccess } from "../../engine/client/log/client.ts";
+import { cosignedBy, freshestLogSource, readHead } from "../../engine/client/log/head.ts";
 import { noteText } from "../../engine/log/format/note.ts";
 import { command } from "../cli/spec.ts";
 import { logOption } from "./options.ts";

@@ -6,9 +6,9 @@
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { parseCount } from "../../engine/base/units.ts";
-import { openLogAccess } from "../../engine/client/log.ts";
-import { freshestLogSource, readHead } from "../../engine/client/log-head.ts";
-import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
+import { openLogAccess } from "../../engine/client/log/client.ts";
+import { freshestLogSource, readHead } from "../../engine/client/log/head.ts";
+import { ProvenTiles } from "../../engine/client/log/proven-tiles.ts";
 import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
 import { checkConsistency } from "../../engine/log/format/proof.ts";
 import { command } from "../cli/spec.ts";

@@ -6,7 +6,7 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { primaryDir } from "../../engine/client/cluster.ts";
-import { mustBeMainLog } from "../../engine/client/log.ts";
+import { mustBeMainLog } from "../../engine/client/log/client.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { stepErrorOf, stepResultText } from "../merge/merge.ts";

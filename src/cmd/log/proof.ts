@@ -16,9 +16,9 @@ import {
   openLogAccess,
   requestLog,
   withAddressFirst,
-} from "../../engine/client/log.ts";
-import { freshestLogSource, mustHaveSize, readHead } from "../../engine/client/log-head.ts";
-import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
+} from "../../engine/client/log/client.ts";
+import { freshestLogSource, mustHaveSize, readHead } from "../../engine/client/log/head.ts";
+import { ProvenTiles } from "../../engine/client/log/proven-tiles.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText } from "../../engine/log/format/note.ts";
 import { checkConsistency } from "../../engine/log/format/proof.ts";

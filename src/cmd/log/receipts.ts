@@ -6,7 +6,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
-import { type LogAccess, localMergeConfig } from "../../engine/client/log.ts";
+import { type LogAccess, localMergeConfig } from "../../engine/client/log/client.ts";
 import { parseNote, signaturesOf, verifyNote } from "../../engine/log/format/note.ts";
 import type { MergeConfig } from "../../engine/log/merge/config.ts";
 import {

@@ -7,7 +7,7 @@
 import { errorTable } from "../../engine/base/errors.ts";
 import { namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { mustBeMainLog } from "../../engine/client/log.ts";
+import { mustBeMainLog } from "../../engine/client/log/client.ts";
 import {
   scrubErrorCode,
   scrubLines,

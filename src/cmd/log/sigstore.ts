@@ -4,7 +4,7 @@
 
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { openLogAccess } from "../../engine/client/log.ts";
+import { openLogAccess } from "../../engine/client/log/client.ts";
 import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { writeNamedFile } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";

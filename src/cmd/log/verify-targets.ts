@@ -12,7 +12,12 @@ import {
   resolveCluster,
   timeoutPerNode,
 } from "../../engine/client/cluster.ts";
-import { cosignersOf, knownCosigners, openLogAccess, urlSource } from "../../engine/client/log.ts";
+import {
+  cosignersOf,
+  knownCosigners,
+  openLogAccess,
+  urlSource,
+} from "../../engine/client/log/client.ts";
 import { HttpRefusal, retryingSource } from "../../engine/client/retry.ts";
 import { parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../engine/log/format/verify.ts";
@@ -162,7 +167,7 @@ async function nodeTarget(dir: string): Promise<VerifyTarget> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { logVkey } = await import("../../engine/log/api/reads.ts");
-  const { nodeSource } = await import("../../engine/client/node-source.ts");
+  const { nodeSource } = await import("../../engine/client/log/node-source.ts");
   const { merge } = await loadNode(dir);
   const disk = await openDisk(dir, { create: false });
   const snap = disk.snapshot();

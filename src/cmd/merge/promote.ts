@@ -7,7 +7,7 @@ import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { mustBeMainLog } from "../../engine/client/log.ts";
+import { mustBeMainLog } from "../../engine/client/log/client.ts";
 import { taskOf } from "../../engine/host/task.ts";
 import { isLoopback } from "../../engine/node/os/endpoint.ts";
 import {

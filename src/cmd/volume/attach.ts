@@ -30,7 +30,7 @@ import { BufferPool } from "../../engine/volume/buffer-pool.ts";
 import { VOLUME_LIMITS } from "../../engine/volume/host.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import type { ExportRefusal } from "../../engine/volume/nbd/handshake.ts";
-import { attachmentTag } from "../../engine/volume/owner/generations.ts";
+import { attachmentTag } from "../../engine/volume/owner/clients/generations.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { realPathOf } from "../node/unit.ts";
 import { volumeNameArg } from "./arguments.ts";

@@ -11,7 +11,7 @@ import {
   lossOf,
   type MirrorComparison,
   newComparison,
-} from "../../engine/volume/comparison.ts";
+} from "../../engine/volume/operator/comparison.ts";
 import { AREA_BLOCKS } from "../../engine/wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { type Context, command } from "../cli/spec.ts";

@@ -9,7 +9,7 @@ import { nodeId } from "../base/ids.ts";
 import { type Task, taskOf, toPromise } from "../host/task.ts";
 import { rejectFields } from "../http/writes.ts";
 import { type CallReplica, expectKind } from "../kv/api/routes.ts";
-import type { PaxosMember } from "../paxos/cluster-map.ts";
+import type { PaxosMember } from "../paxos/cluster/cluster-map.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
 import type { Answer, AnswerOf, WireRequest } from "../wire/messages.ts";
 import type { AdminCall, AdminHandlers } from "./admin.ts";

@@ -32,9 +32,9 @@ import {
   listVolumes,
   recoverVolume,
   volumeStatus,
-} from "../volume/operator.ts";
-import { commandOwner } from "../volume/owner-calls.ts";
-import { finishRestore, isUnfinished, requireRestored } from "../volume/restoring.ts";
+} from "../volume/operator/operator.ts";
+import { commandOwner } from "../volume/operator/owner-calls.ts";
+import { finishRestore, isUnfinished, requireRestored } from "../volume/operator/restoring.ts";
 import type { TxnStatus, VolumeStatus } from "../volume/status.ts";
 import type { AdminCall, AdminHandlers, RouteResult, RoutesBelow } from "./admin.ts";
 import { type BodyOf, ROUTES } from "./table.ts";

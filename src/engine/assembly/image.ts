@@ -8,7 +8,7 @@ import type { Db } from "../base/effects.ts";
 import type { ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import type { PaxosMember } from "../paxos/cluster-map.ts";
+import type { PaxosMember } from "../paxos/cluster/cluster-map.ts";
 import type { S3Settings } from "../s3/chunks/deps.ts";
 import type { RankedRows } from "../store/ranked.ts";
 import type { VolumeLimits } from "../volume/host.ts";

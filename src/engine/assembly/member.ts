@@ -6,7 +6,7 @@
  */
 import type { Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { findVoter, isVoterDisk, majorityOf } from "../paxos/cluster-map.ts";
+import { findVoter, isVoterDisk, majorityOf } from "../paxos/cluster/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import { hasLeaseQuorum } from "../paxos/core/leases.ts";
 import { isLeaderReady } from "../paxos/core/reads.ts";

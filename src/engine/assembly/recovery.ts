@@ -3,7 +3,7 @@
  * quorum is left, so one survivor's store is changed offline, in one commit. Values that it accepted
  * count as chosen, since they may have been acknowledged. The other members are then removed from the
  * cluster map, one version each, as proposals would do it. Versions that only they held are lost, and
- * their numbers are not reused (paxos/version-jump.ts).
+ * their numbers are not reused (paxos/cluster/version-jump.ts).
  */
 
 import { concatBytes, equalBytes, u64be, utf8 } from "../base/bytes.ts";
@@ -23,7 +23,8 @@ import {
   nonVotersOf,
   type PaxosMember,
   putMap,
-} from "../paxos/cluster-map.ts";
+} from "../paxos/cluster/cluster-map.ts";
+import { type VersionJump, versionJumpFrom } from "../paxos/cluster/version-jump.ts";
 import type { PaxosEntry } from "../paxos/core/state.ts";
 import { chainsTo } from "../paxos/core/votes.ts";
 import { isOldCopy, paxosEntry, storedAccepted } from "../paxos/records.ts";
@@ -32,7 +33,6 @@ import { addToOverlay, emptyOverlay, overlayOps } from "../paxos/services/overla
 import { evaluate, formatOps } from "../paxos/services/services.ts";
 import { lookUpRow, overlaid, storedView, type View } from "../paxos/services/view.ts";
 import { trimVersions } from "../paxos/trim.ts";
-import { type VersionJump, versionJumpFrom } from "../paxos/version-jump.ts";
 import { markRestore } from "../s3/feed/write.ts";
 import { S3Rows } from "../s3/metadata/rows.ts";
 import { gcHoldRow, rowKeys } from "../s3/metadata/schema.ts";

@@ -8,7 +8,7 @@ import { equalBytes, freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { mapInOrder } from "../base/in-order.ts";
 import { invariant } from "../base/invariant.ts";
-import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/backup-routes.ts";
+import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/admin/backup-routes.ts";
 import type { ChunkSpan } from "../s3/chunks/transfer/reader.ts";
 import { chunkName } from "../s3/metadata/schema.ts";
 import { type ChunkList, decodeChunkPage, type ListedChunk, NO_FINGERPRINT } from "./chunk-list.ts";

@@ -6,7 +6,7 @@
 import { equalBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
-import { ProvenTiles } from "../client/proven-tiles.ts";
+import { ProvenTiles } from "../client/log/proven-tiles.ts";
 import type { Checkpoint } from "../log/format/checkpoint.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
 import { noteText, type Vkey } from "../log/format/note.ts";

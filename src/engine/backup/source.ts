@@ -9,7 +9,7 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
 import { type NodeAnswer, requestEach } from "../client/cluster.ts";
 import { discoverCluster } from "../client/discover.ts";
-import { GC_PAUSE_MS } from "../node/daemon/backup-routes.ts";
+import { GC_PAUSE_MS } from "../node/daemon/admin/backup-routes.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
 import { random } from "../node/os/random.ts";
 import type { RouteArgs } from "../operations/admin-calls.ts";

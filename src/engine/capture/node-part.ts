@@ -15,7 +15,7 @@ import { spareNumbers } from "../log/merge/storage/spares.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import type { NodeSettings } from "../node/config/config.ts";
 import { hasLogKey } from "../node/config/log-key.ts";
-import type { CapturePart } from "../node/daemon/capture-route.ts";
+import type { CapturePart } from "../node/daemon/admin/capture-route.ts";
 import { imageSettingsOf, stoppedNodeRows, stoppedNodeSetup } from "../node/directory/image.ts";
 import {
   type DiskFreeSpace,

@@ -21,7 +21,7 @@ import {
 import { gatherNodeReports, surveyCluster } from "../client/health.ts";
 import type { ClusterReports } from "../health/reports.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
-import { type CapturePart, readCapturePart } from "../node/daemon/capture-route.ts";
+import { type CapturePart, readCapturePart } from "../node/daemon/admin/capture-route.ts";
 import type { LoggedEvent } from "../node/events/event.ts";
 import { callAdminPort, catchEngineError, streamAdmin } from "../node/http/admin-client.ts";
 import { fileError } from "../node/os/write-file.ts";

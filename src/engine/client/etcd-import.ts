@@ -11,7 +11,7 @@ import { type EtcdMessage, int64 } from "../kv/etcd/proto.ts";
 import { bigintField, bytesField, numberField } from "../kv/etcd/requests.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
-import { restoreIdOf } from "../volume/restoring.ts";
+import { restoreIdOf } from "../volume/operator/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";

@@ -7,7 +7,7 @@ import { inferRelease, type NodeStatus, runIdOf } from "../admin/answers.ts";
 import { shellQuote, sizeText } from "../base/text.ts";
 import { isLowOnInodes } from "../host/disks.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
-import type { DrainReservation } from "../paxos/reservation.ts";
+import type { DrainReservation } from "../paxos/cluster/reservation.ts";
 import { diskProblems } from "./disks.ts";
 import {
   type NodeOverview,

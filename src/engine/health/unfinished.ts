@@ -14,7 +14,7 @@ import {
   settingRow,
 } from "../s3/metadata/schema.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { RESTORING_PREFIX, unfinishedText } from "../volume/restoring.ts";
+import { RESTORING_PREFIX, unfinishedText } from "../volume/operator/restoring.ts";
 import { mapRow } from "../volume/stored-map.ts";
 import type { Problem, ServiceName } from "./overview.ts";
 

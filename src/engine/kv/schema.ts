@@ -6,8 +6,8 @@
 import { concatBytes, dataViewOf, readU64be, u64be, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
+import type { VersionJump } from "../paxos/cluster/version-jump.ts";
 import type { View } from "../paxos/services/view.ts";
-import type { VersionJump } from "../paxos/version-jump.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import {
   addedField,
@@ -232,7 +232,7 @@ export const tokenRow = record("kv token", storedTokenFields);
 
 /**
  * After a recovery, revisions continue at this multiple of the version. That version comes from the
- * clock (paxos/version-jump.ts), so they stay ahead of any history that averages under 80,000 writes a second.
+ * clock (paxos/cluster/version-jump.ts), so they stay ahead of any history that averages under 80,000 writes a second.
  * They have 14 digits until 2058. Some JSON libraries, such as Lua's cjson, round longer numbers.
  */
 export const REVISIONS_PER_VERSION = 4;

@@ -7,7 +7,7 @@
 import { equalBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
+import { allMembers, decodeMap } from "../paxos/cluster/cluster-map.ts";
 import type { PaxosCommand } from "../paxos/services/command.ts";
 import { kvService } from "../paxos/services/kv.ts";
 import type { BatchEvaluator, CommandResult, PaxosService } from "../paxos/services/services.ts";

@@ -8,14 +8,14 @@ import type { NodeId } from "../base/ids.ts";
 import type { Task } from "../host/task.ts";
 import { expectKind } from "../kv/api/routes.ts";
 import { KV_FORMAT, kvStateOf } from "../kv/schema.ts";
-import { allMembers } from "../paxos/cluster-map.ts";
+import { allMembers } from "../paxos/cluster/cluster-map.ts";
 import {
   clusterFormatOf,
   finalizedFormatOf,
   isFinalized,
   RELEASE_FORMAT,
   ZONES_FORMAT,
-} from "../paxos/finalized.ts";
+} from "../paxos/cluster/finalized.ts";
 import { invitedNodes } from "../paxos/services/cluster.ts";
 import { finalizedS3Format, isS3Used } from "../s3/metadata/format.ts";
 import { OldReleaseError } from "./admin-calls.ts";

@@ -9,7 +9,7 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { type Future, spawn, type Task } from "../host/task.ts";
 import type { Health, PendingStep } from "../http/health.ts";
-import { awaitsPeerStart, oneWayReason, type PeerContacts } from "../paxos/reach.ts";
+import { awaitsPeerStart, oneWayReason, type PeerContacts } from "../paxos/cluster/reach.ts";
 import type { Clock } from "./deps.ts";
 import type { RecentCallers } from "./join/callers.ts";
 import type { WaitReport } from "./join/wait-report.ts";

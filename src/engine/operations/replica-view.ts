@@ -6,7 +6,7 @@ import { equalBytes } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { anyMemberOf, type ClusterMap, invitationRow } from "../paxos/cluster-map.ts";
+import { anyMemberOf, type ClusterMap, invitationRow } from "../paxos/cluster/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import { whyNoVote } from "../paxos/eligibility.ts";
 import { type ReplicaFacts, replicaFacts } from "../paxos/paxos.ts";

@@ -19,7 +19,7 @@ import {
   leavingMembers,
   nonVotersOf,
   placesOf,
-} from "../paxos/cluster-map.ts";
+} from "../paxos/cluster/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import { prefixEnd } from "../store/keys.ts";
 import type { Space } from "../store/os/file-system.ts";

@@ -8,7 +8,7 @@ import { EngineError, unlessFailed } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Task } from "../host/task.ts";
 import { expectKind } from "../kv/api/routes.ts";
-import { type DrainReservation, reservationIn } from "../paxos/reservation.ts";
+import { type DrainReservation, reservationIn } from "../paxos/cluster/reservation.ts";
 import type { NodeParts } from "./deps.ts";
 
 /** How often a restarted node checks whether it can release its own drain reservation. */

@@ -9,7 +9,7 @@ import type { Assessment } from "../health/assess.ts";
 import { drainReservationOf, isDrainedNodeBack } from "../health/members.ts";
 import { drainedNodeText } from "../health/overview.ts";
 import type { Task } from "../host/task.ts";
-import type { DrainReservation } from "../paxos/reservation.ts";
+import type { DrainReservation } from "../paxos/cluster/reservation.ts";
 import type { AdminAnswer, AdminNode, OptionalRouteArgs } from "./admin-calls.ts";
 import type { CommandDeps } from "./deps.ts";
 import { IDEMPOTENT_RETRY_CODES, tryRoundRobin } from "./round-robin.ts";

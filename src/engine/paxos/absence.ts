@@ -3,7 +3,7 @@
  * replay costs what the member missed, and a sync costs the whole store. So versions are kept while
  * they are small compared with the store, and with the free space that any member has reported.
  */
-import type { PaxosMember } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster/cluster-map.ts";
 import { isFirstTerm } from "./queries.ts";
 import type { ApplyingState } from "./state/applying.ts";
 import type { LeaderState } from "./state/leader.ts";

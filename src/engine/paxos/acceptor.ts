@@ -10,7 +10,7 @@ import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
-import { findVoter } from "./cluster-map.ts";
+import { findVoter } from "./cluster/cluster-map.ts";
 import type { PaxosEntry } from "./core/state.ts";
 import { canVote, isUnknownDisk } from "./core/voters.ts";
 import {

@@ -2,7 +2,7 @@
  * Ballots: a round, then a member number. Member numbers are never reused, so two members never
  * produce the same ballot. Ranks can be reused, so they are not part of it.
  */
-import type { PaxosMember } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster/cluster-map.ts";
 
 export type Ballot = { readonly round: number; readonly member: number };
 

@@ -5,7 +5,7 @@
  * follower does not answer. This choice affects only speed, never what is decided.
  */
 import type { NodeId } from "../base/ids.ts";
-import { majorityOf } from "./cluster-map.ts";
+import { majorityOf } from "./cluster/cluster-map.ts";
 import { isLeaderReady } from "./core/reads.ts";
 import { newestMap } from "./core/voters.ts";
 import { otherVoters } from "./queries.ts";

@@ -10,7 +10,7 @@ import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, sameBallot } from "./ballot.ts";
-import { findVoter } from "./cluster-map.ts";
+import { findVoter } from "./cluster/cluster-map.ts";
 import { countOwnPromise, countPromise, nextCollectStep, openCollect } from "./core/collect.ts";
 import type { CollectState, PaxosEntry } from "./core/state.ts";
 import { selfOf } from "./core/voters.ts";

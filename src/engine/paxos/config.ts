@@ -3,7 +3,7 @@
  */
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { PaxosMember } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster/cluster-map.ts";
 
 export type PaxosTiming = {
   /** The lease duration. The leader counts it from sending, minus the margin, and a follower from receipt. */

@@ -9,7 +9,13 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
-import { anyMemberOf, findVoter, invitationRow, isVoterDisk, majorityOf } from "./cluster-map.ts";
+import {
+  anyMemberOf,
+  findVoter,
+  invitationRow,
+  isVoterDisk,
+  majorityOf,
+} from "./cluster/cluster-map.ts";
 import { startCollect } from "./collector.ts";
 import { canVote, isUnknownDisk, selfOf } from "./core/voters.ts";
 import { ackCandidate, mayAck, observeBallot, raiseEpoch } from "./core/votes.ts";

@@ -5,7 +5,7 @@
 import { equalBytes } from "../base/bytes.ts";
 import { armTimer, mark } from "../base/effect-list.ts";
 import { failNoOpReplies } from "./clients.ts";
-import { anyMemberOf } from "./cluster-map.ts";
+import { anyMemberOf } from "./cluster/cluster-map.ts";
 import { requeueReads } from "./core/reads.ts";
 import { whyNoPromise } from "./core/votes.ts";
 import { envelope, type PaxosRefusal, refuse, sendPaxos } from "./effects.ts";

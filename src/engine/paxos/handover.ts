@@ -8,7 +8,7 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { type RequestOf, refused } from "../wire/messages.ts";
 import { setQueue } from "./clients.ts";
-import type { PaxosMember } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster/cluster-map.ts";
 import { dropLease, leaseHolds, releaseOf } from "./core/leases.ts";
 import { selfOf } from "./core/voters.ts";
 import { envelope, refuse, sendPaxos } from "./effects.ts";

@@ -7,7 +7,7 @@
 import { emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Ballot } from "./ballot.ts";
-import { isNonVoter, majorityOf } from "./cluster-map.ts";
+import { isNonVoter, majorityOf } from "./cluster/cluster-map.ts";
 import { envelope, sendPaxos } from "./effects.ts";
 import { otherVoters } from "./queries.ts";
 import type { LeaderState } from "./state/leader.ts";

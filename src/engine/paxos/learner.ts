@@ -12,7 +12,7 @@ import { batchOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
-import { isNonVoter } from "./cluster-map.ts";
+import { isNonVoter } from "./cluster/cluster-map.ts";
 import { nextCommitted } from "./core/commit.ts";
 import { envelope, moveBeforeWrites, refuse, sendPaxos } from "./effects.ts";
 import { hasApplyCapacity, learn } from "./history.ts";

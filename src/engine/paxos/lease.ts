@@ -12,7 +12,7 @@ import { decayedPeakMs, recordResponse, transferMs } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
-import { isNonVoter, majorityOf, nonVotersOf } from "./cluster-map.ts";
+import { isNonVoter, majorityOf, nonVotersOf } from "./cluster/cluster-map.ts";
 import {
   countLeaseAck,
   forgetOldLeases,

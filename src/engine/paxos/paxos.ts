@@ -28,7 +28,7 @@ import {
   onForwardResult,
   onLinkLost,
 } from "./clients.ts";
-import type { PaxosMember } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster/cluster-map.ts";
 import {
   advanceCollect as chooseFound,
   onCollectReply,

@@ -12,7 +12,7 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { accept } from "./acceptor.ts";
 import { ballotText, compareBallots } from "./ballot.ts";
-import { findVoter, isNonVoter } from "./cluster-map.ts";
+import { findVoter, isNonVoter } from "./cluster/cluster-map.ts";
 import { discountVotes } from "./core/commit.ts";
 import { canVote, newestMap, selfOf } from "./core/voters.ts";
 import { isBelowPromise } from "./core/votes.ts";

@@ -26,7 +26,7 @@ import {
   nonVotersOf,
   type PaxosMember,
   putMap,
-} from "./cluster-map.ts";
+} from "./cluster/cluster-map.ts";
 import { openTerm } from "./core/collect.ts";
 import {
   closeProposal,

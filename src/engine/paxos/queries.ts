@@ -3,7 +3,7 @@
  */
 
 import { CLOCK_MARGIN } from "../base/effects.ts";
-import { majorityOf, type PaxosMember } from "./cluster-map.ts";
+import { majorityOf, type PaxosMember } from "./cluster/cluster-map.ts";
 import type { ChosenEntry } from "./state/applying.ts";
 import type { LeaderState } from "./state/leader.ts";
 import type { PaxosState } from "./state.ts";

@@ -21,7 +21,7 @@ import {
 import { bytes, type Infer, u32, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots, NO_BALLOT } from "./ballot.ts";
-import { type ClusterMap, decodeMap, initialMap } from "./cluster-map.ts";
+import { type ClusterMap, decodeMap, initialMap } from "./cluster/cluster-map.ts";
 import { restoreHistory } from "./core/commit.ts";
 import type { PaxosEntry } from "./core/state.ts";
 import { chainsTo, restoreVotes } from "./core/votes.ts";

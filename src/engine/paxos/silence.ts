@@ -10,7 +10,7 @@ import {
   newResponseTime,
   recordResponse,
 } from "../base/progress.ts";
-import { majorityOf, type PaxosMember } from "./cluster-map.ts";
+import { majorityOf, type PaxosMember } from "./cluster/cluster-map.ts";
 import { leaseHolds } from "./core/leases.ts";
 import { isLeaderReady } from "./core/reads.ts";
 import { otherVoters } from "./queries.ts";

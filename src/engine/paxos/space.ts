@@ -8,7 +8,7 @@ import type { Op } from "../base/effects.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { putLastVersion, versionOps } from "../store/versions.ts";
 import { type Answer, refused } from "../wire/messages.ts";
-import { majorityOf } from "./cluster-map.ts";
+import { majorityOf } from "./cluster/cluster-map.ts";
 import { leaseHolds } from "./core/leases.ts";
 import { otherVoters } from "./queries.ts";
 import type { PaxosCommand } from "./services/command.ts";

@@ -11,7 +11,7 @@ import { invariant } from "../base/invariant.ts";
 import { ZERO_HASH } from "../store/versions.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
-import { initialMap, type PaxosMember } from "./cluster-map.ts";
+import { initialMap, type PaxosMember } from "./cluster/cluster-map.ts";
 import type { PaxosConfig } from "./config.ts";
 import {
   type ChosenHistory,

@@ -152,7 +152,7 @@ export const replicatedKeys = {
   passedOver: fixed("paxos/passed-over"),
   /** The members and their disk IDs, as of the last change. */
   clusterMap: fixed("cluster/map"),
-  /** The marker of a finalized cluster, which can no longer be downgraded (paxos/finalized.ts). */
+  /** The marker of a finalized cluster, which can no longer be downgraded (paxos/cluster/finalized.ts). */
   finalized: fixed("cluster/finalized"),
   /** The public keys of a member that was given a new identity. */
   memberKeys: (id: string) => utf8(`cluster/keys/${id}`),
@@ -160,7 +160,7 @@ export const replicatedKeys = {
   memberAddress: (id: string) => utf8(`cluster/address/${id}`),
   /** The invitation that lets a node join with a particular disk. */
   invitation: (id: string) => utf8(`cluster/invited/${id}`),
-  /** The member that a drain has reserved (paxos/reservation.ts). */
+  /** The member that a drain has reserved (paxos/cluster/reservation.ts). */
   reservation: fixed("cluster/reserved"),
   /** From which secret the TLS authority is derived (paxos/services/authority.ts). */
   authority: fixed("cluster/authority"),

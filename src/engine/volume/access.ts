@@ -6,7 +6,7 @@
  */
 import { utf8 } from "../base/bytes.ts";
 import { DETACHED_MAX, type ExclusiveState } from "../wire/volume-messages.ts";
-import { type Attachment, attachmentOf } from "./owner/generations.ts";
+import { type Attachment, attachmentOf } from "./owner/clients/generations.ts";
 
 export const NEXT_HOLDER_BYTES = 120;
 const BOUND_HOST_BYTES_MAX = 100;

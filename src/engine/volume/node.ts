@@ -22,7 +22,7 @@ import { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes, wasActivated } from "./map.ts";
 import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
 import { ClientRecords } from "./names.ts";
-import type { GatewayMessage } from "./owner/gateways.ts";
+import type { GatewayMessage } from "./owner/clients/gateways.ts";
 import { Owner } from "./owner/owner.ts";
 import { PeerReleases, PROBE_VOLUME_ID, probeReply } from "./releases.ts";
 import { NO_STAMP, type Stamp } from "./stamp.ts";

@@ -58,7 +58,7 @@ export const memberKeys = {
   cosignerKey: fixed(32),
   receiptKey: fixed(32),
 };
-/** What the operator has set for a member (`MemberSettings` in paxos/cluster-map.ts). */
+/** What the operator has set for a member (`MemberSettings` in paxos/cluster/cluster-map.ts). */
 export const memberSettings = {
   id: name,
   votes: flag,

@@ -1,6 +1,6 @@
 /** What `cairn backup` keeps of revisions and leases. */
 import { expect, test } from "bun:test";
-import { withIsolatedCluster } from "../../../src/engine/backup/private-run.ts";
+import { withIsolatedCluster } from "../../../src/engine/backup/restore/private-run.ts";
 import { listIn, requestEtcd } from "../../../src/engine/client/etcd.ts";
 import { createCluster } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { backupJson, create, quickRepository } from "../../backup/backups.ts";

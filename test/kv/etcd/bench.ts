@@ -16,7 +16,7 @@ import { KV_FORMAT, kvStateOf, NO_BYTES, REVISIONS_FORMAT } from "../../../src/e
 import { revisionedKvService } from "../../../src/engine/kv/service.ts";
 import type { KvView } from "../../../src/engine/kv/stored.ts";
 import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
-import { initialMap, putMap } from "../../../src/engine/paxos/cluster-map.ts";
+import { initialMap, putMap } from "../../../src/engine/paxos/cluster/cluster-map.ts";
 import {
   type FrozenState,
   frozenState,

@@ -5,7 +5,7 @@ import { immediateTask, spawn } from "../../../src/engine/host/task.ts";
 import { SPARE_TIMER } from "../../../src/engine/log/merge/storage/spares.ts";
 import { untilSigned } from "../../../src/engine/operations/members/log-roles.ts";
 import { storedEntriesOf } from "../../../src/engine/operations/members/settings.ts";
-import { initialMap, putMap, settingsOf } from "../../../src/engine/paxos/cluster-map.ts";
+import { initialMap, putMap, settingsOf } from "../../../src/engine/paxos/cluster/cluster-map.ts";
 import { applyFlush } from "../../../src/engine/sim/world/disk.ts";
 import { A, B, bundle, C, configOf, range } from "./fixture.ts";
 import { QueueCluster } from "./queue-cluster.ts";

@@ -15,7 +15,7 @@ import {
   type LogKindParts,
   LogKindWatch,
 } from "../../../src/engine/operations/log/kind-watch.ts";
-import { invitationRow, putMap } from "../../../src/engine/paxos/cluster-map.ts";
+import { invitationRow, putMap } from "../../../src/engine/paxos/cluster/cluster-map.ts";
 import { mapOf } from "../../../src/engine/paxos/services/cluster.ts";
 import { whyFormatTooNew } from "../../../src/engine/paxos/services/formats.ts";
 import { logService } from "../../../src/engine/paxos/services/log.ts";

@@ -52,7 +52,7 @@ export const attachMutants: readonly Mutant[] = [
     "(each) => isDue(each) && each !== this.last.node",
   ]),
   seeded("second-attachment-writes", [
-    "volume/owner/client-sessions",
+    "volume/owner/clients/client-sessions",
     "this.exclusive.mayWrite(session)",
     '"go"',
   ]),

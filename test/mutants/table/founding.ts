@@ -14,7 +14,7 @@ const tested = (name: string, file: string, title: string, edit: Edit): Mutant =
   edits: [edit],
 });
 
-const FOUNDING = "paxos/founding";
+const FOUNDING = "paxos/cluster/founding";
 const ADMISSION = "operations/join/admission";
 const NEWCOMER = "operations/join/newcomer";
 const PREPARED = "operations/join/prepared";

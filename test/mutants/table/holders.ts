@@ -13,7 +13,7 @@ const derived = byTestIn("volume/attach-identity");
 const told = byTestIn("volume/nbd-info");
 
 const ACCESS = "volume/access";
-const EXCLUSIVE = "volume/owner/exclusive";
+const EXCLUSIVE = "volume/owner/clients/exclusive";
 const IDENTITY = "client/attach/identity";
 
 export const holderMutants: readonly Mutant[] = [
@@ -45,7 +45,7 @@ export const holderMutants: readonly Mutant[] = [
     "false",
   ]),
   simulated("old-tag-is-id", "without an ID", [
-    "volume/owner/generations",
+    "volume/owner/clients/generations",
     '!generation.startsWith("0")',
     "!generation",
   ]),

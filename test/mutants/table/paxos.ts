@@ -171,7 +171,7 @@ export const paxosMutants: readonly Mutant[] = [
     name: "paxos.vote-after-disk-loss",
     area: "sync",
     edits: [
-      ["paxos/cluster-map", "return «equalBytes(member.birth, birth)»", "true"],
+      ["paxos/cluster/cluster-map", "return «equalBytes(member.birth, birth)»", "true"],
       ["paxos/core/voters", "!equalBytes(member.birth, sender.birth)", "false"],
     ],
   },

@@ -1,7 +1,7 @@
 /** Bugs that let the relay give too much, or let a command send its requests to the wrong place. */
 import type { Edit, Mutant } from "../mutant.ts";
 
-const RELAY = "node/daemon/relay-route";
+const RELAY = "node/daemon/admin/relay-route";
 const REACH = "client/reach";
 
 const caught = (name: string, title: string, edit: Edit): Mutant => ({

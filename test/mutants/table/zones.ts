@@ -80,6 +80,6 @@ export const zoneMutants: readonly Mutant[] = [
   {
     name: "zones.reservation-outlives-disk",
     test: ["paxos/finalized", "a reservation ends"],
-    edits: [["paxos/reservation", "equalBytes(member.birth, birth)", "true"]],
+    edits: [["paxos/cluster/reservation", "equalBytes(member.birth, birth)", "true"]],
   },
 ];

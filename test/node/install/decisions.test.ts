@@ -17,7 +17,7 @@ import {
   type MachineState,
   type WantedState,
 } from "../../../src/engine/operations/install/steps.ts";
-import type { FounderReport } from "../../../src/engine/paxos/founding.ts";
+import type { FounderReport } from "../../../src/engine/paxos/cluster/founding.ts";
 
 const SEEDED = { seed: 2_027, numRuns: 300 };
 const NEW: FoundNode = { dir: "/d", hasUnit: false, variables: {}, member: null, secret: null };

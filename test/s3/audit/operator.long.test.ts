@@ -6,7 +6,7 @@ import { parseLogKeyOption } from "../../../src/cmd/log/verify-input.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { auditBucket, auditErrorOf } from "../../../src/engine/client/audit/run.ts";
 import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
-import { urlSource } from "../../../src/engine/client/log.ts";
+import { urlSource } from "../../../src/engine/client/log/client.ts";
 import { S3Client, type S3ClientRequest } from "../../../src/engine/client/s3.ts";
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
 import { storedView } from "../../../src/engine/paxos/services/view.ts";

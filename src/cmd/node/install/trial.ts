@@ -15,7 +15,7 @@ import { type Peer, previewSettings } from "../../../engine/node/join/settings.t
 import { singleSettings } from "../../../engine/node/join/single.ts";
 import { type Endpoint, endpointText, listenError } from "../../../engine/node/os/endpoint.ts";
 import type { Variables } from "../../../engine/operations/install/choices.ts";
-import type { PollRound } from "../../../engine/paxos/founding.ts";
+import type { PollRound } from "../../../engine/paxos/cluster/founding.ts";
 import { asOwnerOf } from "../../../engine/store/os/owner.ts";
 import { settleOption } from "../../cli/option-values.ts";
 import { type RunContext, runOptions } from "../run.ts";

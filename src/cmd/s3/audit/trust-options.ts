@@ -5,8 +5,8 @@
 
 import { EngineError } from "../../../engine/base/errors.ts";
 import { createLogTrust, type LogTrust } from "../../../engine/client/audit/trust.ts";
-import { type LogAccess, openLogAccess, urlSource } from "../../../engine/client/log.ts";
-import { freshestLogSource } from "../../../engine/client/log-head.ts";
+import { type LogAccess, openLogAccess, urlSource } from "../../../engine/client/log/client.ts";
+import { freshestLogSource } from "../../../engine/client/log/head.ts";
 import type { LogSource } from "../../../engine/log/format/verify.ts";
 import type { Context } from "../../cli/spec.ts";
 import { parseLogKeyOption, readPolicy } from "../../log/verify-input.ts";

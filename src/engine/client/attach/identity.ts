@@ -8,7 +8,11 @@ import { existsSync } from "node:fs";
 import { hostname, networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { readTextOrNull } from "../../store/os/file-system.ts";
-import { type Attachment, ID_DIGITS, PROCESS_DIGITS } from "../../volume/owner/generations.ts";
+import {
+  type Attachment,
+  ID_DIGITS,
+  PROCESS_DIGITS,
+} from "../../volume/owner/clients/generations.ts";
 
 /** Linux's `addr_assign_type` for a MAC address that is drawn at each boot. */
 const RANDOM_MAC = "1";

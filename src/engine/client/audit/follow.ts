@@ -11,7 +11,7 @@ import { noteText } from "../../log/format/note.ts";
 import type { LogSource } from "../../log/format/verify.ts";
 import type { AuditChain } from "../../s3/audit/chain.ts";
 import { type AuditRecord, claimedAuditId, verifyLeafInPool } from "../../s3/audit/record.ts";
-import { ProvenTiles } from "../proven-tiles.ts";
+import { ProvenTiles } from "../log/proven-tiles.ts";
 import { REAL_CLOCK, type RetryPolicy, retryingSource } from "../retry.ts";
 import { type AuditGateway, fetchAuditRecords } from "./records.ts";
 import type { LogTrust, TrustedCheckpoint } from "./trust.ts";

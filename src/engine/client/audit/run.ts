@@ -9,8 +9,8 @@ import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { Auditor, type KeyChange, newAuditorState, reportRestart } from "../../s3/audit/auditor.ts";
 import { type AuditFinding, AuditFindings } from "../../s3/audit/findings.ts";
-import { claimedOrigin } from "../claimed-origin.ts";
-import type { ProvenTiles } from "../proven-tiles.ts";
+import { claimedOrigin } from "../log/claimed-origin.ts";
+import type { ProvenTiles } from "../log/proven-tiles.ts";
 import { type DeepCounts, hashAllVersions } from "./deep.ts";
 import {
   AuditFollower,

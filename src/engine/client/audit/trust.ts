@@ -15,7 +15,7 @@ import {
   type TrustPolicy,
 } from "../../log/format/policy.ts";
 import { CLOCK_SKEW_MS } from "../../s3/audit/retention.ts";
-import { keyForNote } from "../claimed-origin.ts";
+import { keyForNote } from "../log/claimed-origin.ts";
 
 export const COSIGN_AGE_MS_MAX = 86_400_000;
 

@@ -13,7 +13,7 @@ import { noteText, type Vkey } from "../../log/format/note.ts";
 import { addCheckpointBody, parseConflictSize } from "../../log/format/witness.ts";
 import { witnessHash } from "../../log/witness/directory.ts";
 import { WitnessLinks } from "../../node/log/witness-links.ts";
-import type { ProvenTiles } from "../proven-tiles.ts";
+import type { ProvenTiles } from "../log/proven-tiles.ts";
 import { HttpRefusal, type RetryPolicy, withRetries } from "../retry.ts";
 import type { LogTrust, TrustedCheckpoint } from "./trust.ts";
 

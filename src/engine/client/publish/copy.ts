@@ -22,8 +22,8 @@ import {
   tileWidth,
 } from "../../log/format/tile.ts";
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../log/format/verify.ts";
-import { readHead, readReceiptKeys } from "../log-head.ts";
-import { ProvenTiles } from "../proven-tiles.ts";
+import { readHead, readReceiptKeys } from "../log/head.ts";
+import { ProvenTiles } from "../log/proven-tiles.ts";
 import type { StorageTarget, TargetProfile } from "../target/target.ts";
 
 const LOCK_FILE = ".publish.lock";

@@ -21,8 +21,8 @@ import { pause } from "../../node/os/pause.ts";
 import { readBytes, type SizeLimit } from "../../node/os/read-whole.ts";
 import { replaceFile } from "../../node/os/replace-file.ts";
 import { followCluster } from "../follow.ts";
-import { type LogAccess, openLogAccess } from "../log.ts";
-import { freshestLogSource, readHead } from "../log-head.ts";
+import { type LogAccess, openLogAccess } from "../log/client.ts";
+import { freshestLogSource, readHead } from "../log/head.ts";
 import { openTarget } from "../target/open-target.ts";
 import { copyLog, PUBLISHED_FILES } from "./copy.ts";
 

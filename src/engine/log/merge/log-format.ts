@@ -3,7 +3,7 @@
  */
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { unlessDamaged } from "../../base/errors.ts";
-import { BUNDLES_FORMAT } from "../../paxos/finalized.ts";
+import { BUNDLES_FORMAT } from "../../paxos/cluster/finalized.ts";
 import { LOG_FORMAT_KEY, prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import { isLargeBatch, type MergeConfig } from "./config.ts";
 

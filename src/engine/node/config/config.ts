@@ -15,7 +15,7 @@ import type { DataConfig } from "../../host/disks.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../../kv/settings.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import type { PaxosMember as Voter } from "../../paxos/cluster-map.ts";
+import type { PaxosMember as Voter } from "../../paxos/cluster/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wire/identity.ts";
 import { DEFAULT_LAYOUT, PROCESS_LAYOUTS, type ProcessLayout } from "../log/layout.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";

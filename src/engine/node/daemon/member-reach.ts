@@ -3,7 +3,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
-import type { Reachability } from "../../paxos/reach.ts";
+import type { Reachability } from "../../paxos/cluster/reach.ts";
 import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import { fetchNode } from "../http/fetch-node.ts";

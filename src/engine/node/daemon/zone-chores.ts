@@ -5,8 +5,8 @@
 import { unlessFailed } from "../../base/errors.ts";
 import { toPromise } from "../../host/task.ts";
 import type { Zones } from "../../operations/zones.ts";
-import { type ClusterMap, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
-import { finalizedFormatOf } from "../../paxos/finalized.ts";
+import { type ClusterMap, leavingMembers, placesOf } from "../../paxos/cluster/cluster-map.ts";
+import { finalizedFormatOf } from "../../paxos/cluster/finalized.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { LogHost } from "../log/log-host.ts";

@@ -13,7 +13,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { INVITEE_ROLES } from "../../operations/members/roles.ts";
-import type { PaxosMember as Voter } from "../../paxos/cluster-map.ts";
+import type { PaxosMember as Voter } from "../../paxos/cluster/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import {
   CONFIG_FILE,

@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { PaxosMember as Voter } from "../../paxos/cluster-map.ts";
+import type { PaxosMember as Voter } from "../../paxos/cluster/cluster-map.ts";
 import {
   CONFIG_FILE,
   type MemberConfig,

@@ -12,7 +12,7 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { readEdge } from "../../log/merge/records.ts";
-import type { PaxosMember as Voter } from "../../paxos/cluster-map.ts";
+import type { PaxosMember as Voter } from "../../paxos/cluster/cluster-map.ts";
 import { auditDataFile } from "../../store/lmdb/audit.ts";
 import { openEnvironment } from "../../store/lmdb/store.ts";
 import { versionRangeOf } from "../../store/versions.ts";

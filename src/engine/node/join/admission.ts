@@ -17,7 +17,7 @@ import {
   votersForJoiner,
 } from "../../operations/join/admission.ts";
 import { INVITEE_ROLES } from "../../operations/members/roles.ts";
-import type { FounderReport } from "../../paxos/founding.ts";
+import type { FounderReport } from "../../paxos/cluster/founding.ts";
 import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
 import { readLogSeed, SERVICE_PORTS } from "../config/config.ts";
@@ -25,7 +25,11 @@ import { hasLogKey } from "../config/log-key.ts";
 import { memberTextOf, withMember } from "../config/member-text.ts";
 import { portableConfig } from "../config/portable.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
-import { type MemberRouteDeps, requireReplica, settingsPartsOf } from "../daemon/member-routes.ts";
+import {
+  type MemberRouteDeps,
+  requireReplica,
+  settingsPartsOf,
+} from "../daemon/admin/member-routes.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { parseEndpoint } from "../os/endpoint.ts";

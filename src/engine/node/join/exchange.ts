@@ -24,7 +24,7 @@ import {
   type HttpRequest,
   methodRefused,
 } from "../../http/types.ts";
-import type { NoReply, PollRound } from "../../paxos/founding.ts";
+import type { NoReply, PollRound } from "../../paxos/cluster/founding.ts";
 import { seal, unseal } from "../../s3/api/data/cipher.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";

@@ -17,7 +17,7 @@ import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../
 import { founderSettings, foundersIn, foundingSeed } from "../../operations/join/founders.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { pendingStep } from "../../operations/missing.ts";
-import type { NoReply, PollRound } from "../../paxos/founding.ts";
+import type { NoReply, PollRound } from "../../paxos/cluster/founding.ts";
 import {
   derivedSeed,
   keyPairOf,

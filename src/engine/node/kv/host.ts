@@ -14,7 +14,7 @@ import type { ApiDeps } from "../../kv/etcd/deps.ts";
 import { serverStopped, toEtcdError } from "../../kv/etcd/errors.ts";
 import { RevisionStore, type StoreDeps } from "../../kv/etcd/store.ts";
 import { WATCH_RETENTION_MS } from "../../kv/history.ts";
-import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
+import { allMembers, isNonVoter } from "../../paxos/cluster/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { accessRulesOf, advertisedUrl } from "../config/security-config.ts";

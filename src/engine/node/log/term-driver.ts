@@ -26,7 +26,7 @@ import type { LiveConfig } from "../config/live-config.ts";
 import { hasLogKey, logKeyOf } from "../config/log-key.ts";
 import { urlOf } from "../config/security-config.ts";
 import { readWitnessPolicy, requireWitnessPolicy } from "../config/witness-config.ts";
-import type { RestartChecks } from "../daemon/doctor-route.ts";
+import type { RestartChecks } from "../daemon/admin/doctor-route.ts";
 import { startRefusalOf } from "../daemon/next-start.ts";
 import { describeFailure, openDriver } from "../driver.ts";
 import { BEAT_MS, isResting, nextBeat } from "../os/beat.ts";

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { OTHER_ZONES_FILE, otherZonesLine } from "../../log/merge/files.ts";
 import { MemberProbe } from "../../operations/log/member-probe.ts";
 import { RemoteZoneWatch } from "../../operations/log/other-zones.ts";
-import type { ClusterMap } from "../../paxos/cluster-map.ts";
+import type { ClusterMap } from "../../paxos/cluster/cluster-map.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { monotonicMs } from "../os/clock.ts";
 import { replaceFile } from "../os/replace-file.ts";

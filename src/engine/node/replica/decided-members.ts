@@ -23,7 +23,7 @@ import {
   decodeMap,
   memberKeysRow,
   settingsOf,
-} from "../../paxos/cluster-map.ts";
+} from "../../paxos/cluster/cluster-map.ts";
 import { AFTER_ALL_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { publicKeyText, publicKeyTexts } from "../../wire/identity.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";

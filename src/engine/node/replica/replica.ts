@@ -22,8 +22,8 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { CallReplica } from "../../kv/api/routes.ts";
 import type { AppliedStore } from "../../kv/api/watch.ts";
 import { type ReplicaView, replicaView, requireNotSyncing } from "../../operations/replica-view.ts";
+import { FINALIZE_OPS, PUT_FINALIZED } from "../../paxos/cluster/finalized.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
-import { FINALIZE_OPS, PUT_FINALIZED } from "../../paxos/finalized.ts";
 import { APPLY_LAG_MAX, APPLY_PAUSE_FACTOR } from "../../paxos/history.ts";
 import {
   type RowSpan,

@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Topology } from "../../base/zones.ts";
 import type { CursorStore } from "../../host/saved-cursor.ts";
 import type { Future } from "../../host/task.ts";
-import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
+import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster/cluster-map.ts";
 import type { ChunkDiskInfo, S3Deps, S3Settings, SmallChunkDb } from "../../s3/chunks/deps.ts";
 import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";

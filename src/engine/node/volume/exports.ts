@@ -21,7 +21,7 @@ import type { Export, ExportRefusal, NegotiatedOptions } from "../../volume/nbd/
 import type { Transport } from "../../volume/nbd/output.ts";
 import { NbdSession, type SessionOptions } from "../../volume/nbd/session.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { CompleteVolumes, unfinishedText } from "../../volume/restoring.ts";
+import { CompleteVolumes, unfinishedText } from "../../volume/operator/restoring.ts";
 import type { RequestOf, WireRequest } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";

@@ -3,7 +3,7 @@
  * and its secret. They follow from the options, from what the machine has, and from the peers' replies.
  */
 import { EngineError } from "../../base/errors.ts";
-import { checkSameCluster, type PollRound } from "../../paxos/founding.ts";
+import { checkSameCluster, type PollRound } from "../../paxos/cluster/founding.ts";
 
 export const SETTINGS_DIR = "/etc/cairn";
 export const SECRET_PATH = `${SETTINGS_DIR}/secret`;

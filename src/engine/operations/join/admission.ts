@@ -17,8 +17,8 @@ import {
   memberAddressRow,
   type PaxosMember,
   settingsOf,
-} from "../../paxos/cluster-map.ts";
-import type { FounderReport } from "../../paxos/founding.ts";
+} from "../../paxos/cluster/cluster-map.ts";
+import type { FounderReport } from "../../paxos/cluster/founding.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { CHANGEABLE_ROLES } from "../members/roles.ts";

@@ -3,7 +3,7 @@
  * (docs/design/founding.md).
  */
 import { createHash } from "node:crypto";
-import type { FounderReport, PollRound } from "../../paxos/founding.ts";
+import type { FounderReport, PollRound } from "../../paxos/cluster/founding.ts";
 import type { Role } from "../members/roles.ts";
 
 /** Returns the reports of the empty nodes in a poll of `--peers`, with `own` as this node's report. */

@@ -11,8 +11,8 @@ import {
   type FoundingWait,
   type PollRound,
   whyNotFoundable,
-} from "../../paxos/founding.ts";
-import { awaitsPeerStart, type Reachability } from "../../paxos/reach.ts";
+} from "../../paxos/cluster/founding.ts";
+import { awaitsPeerStart, type Reachability } from "../../paxos/cluster/reach.ts";
 import { RecentCallers } from "./callers.ts";
 import type { FirstStartDeps } from "./deps.ts";
 import { findClaimedDisk } from "./marked-disk.ts";

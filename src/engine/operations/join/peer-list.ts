@@ -3,7 +3,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
-import { checkSameCluster, type PollRound } from "../../paxos/founding.ts";
+import { checkSameCluster, type PollRound } from "../../paxos/cluster/founding.ts";
 import type { Events } from "../deps.ts";
 
 type Endpoint = { readonly host: string; readonly port: number };

@@ -17,7 +17,7 @@ import {
   firstStartAnswer,
   inferPriorUse,
   type PriorUse,
-} from "../../paxos/founding.ts";
+} from "../../paxos/cluster/founding.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { invitedDiskIn } from "../../wire/released-sentences.ts";
 import { joinTasks } from "../tasks.ts";

@@ -1,7 +1,7 @@
 /**
  * Reports why a node is waiting for the others at its first start.
  */
-import type { FoundingWait } from "../../paxos/founding.ts";
+import type { FoundingWait } from "../../paxos/cluster/founding.ts";
 import type { FirstStartDeps } from "./deps.ts";
 
 /** A wait for the other nodes is logged only after this long, since nodes that start together need a moment. */

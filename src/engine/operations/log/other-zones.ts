@@ -7,7 +7,7 @@ import { hasZones, zoneOf } from "../../base/zones.ts";
 import type { LogStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { StalledSecondaries } from "../../log/merge/publish/laggards.ts";
-import { allMembers, type ClusterMap, placesOf } from "../../paxos/cluster-map.ts";
+import { allMembers, type ClusterMap, placesOf } from "../../paxos/cluster/cluster-map.ts";
 import type { MemberProbe } from "./member-probe.ts";
 
 export type ZoneDeps = {

@@ -10,7 +10,7 @@ import {
   type ClusterMap,
   memberAddressRow,
   settingsOf,
-} from "../../paxos/cluster-map.ts";
+} from "../../paxos/cluster/cluster-map.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { areSameRoles, decidedRoles, type RoleHolder } from "./roles.ts";
 

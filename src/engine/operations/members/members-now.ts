@@ -9,7 +9,7 @@ import { fromHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
-import type { PaxosMember } from "../../paxos/cluster-map.ts";
+import type { PaxosMember } from "../../paxos/cluster/cluster-map.ts";
 import type { CommandDeps } from "../deps.ts";
 import { IDEMPOTENT_RETRY_CODES, mostUsefulError } from "../round-robin.ts";
 import { attempt } from "../tasks.ts";

@@ -22,8 +22,8 @@ import {
   type MemberSettings,
   SETTINGS_FORMAT,
   settingsOf,
-} from "../../paxos/cluster-map.ts";
-import { clusterFormatOf } from "../../paxos/finalized.ts";
+} from "../../paxos/cluster/cluster-map.ts";
+import { clusterFormatOf } from "../../paxos/cluster/finalized.ts";
 import type { NodeParts } from "../deps.ts";
 import type { ReplicaView } from "../replica-view.ts";
 import {

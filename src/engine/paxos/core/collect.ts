@@ -10,7 +10,7 @@ import {
   majorityOf,
   mapInBatch,
   type PaxosMember,
-} from "../cluster-map.ts";
+} from "../cluster/cluster-map.ts";
 import type { CollectState, CoreState, PaxosEntry, ReportedVotes, Term } from "./state.ts";
 import { chainsTo, isPromiseUnstored, observeBallot, raisePromise } from "./votes.ts";
 

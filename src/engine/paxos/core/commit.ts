@@ -16,7 +16,7 @@ import {
   majorityOf,
   mapInBatch,
   type PaxosMember,
-} from "../cluster-map.ts";
+} from "../cluster/cluster-map.ts";
 import type { ChosenHistory, CoreState, PaxosEntry, Term } from "./state.ts";
 import { mapForPeer, mapForVersion } from "./voters.ts";
 import { chainsTo } from "./votes.ts";

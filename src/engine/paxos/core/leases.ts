@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { AnswerOf, RequestOf } from "../../wire/messages.ts";
 import { type Ballot, compareBallots, sameBallot } from "../ballot.ts";
-import { findVoter, isVoterDisk, majorityOf, type PaxosMember } from "../cluster-map.ts";
+import { findVoter, isVoterDisk, majorityOf, type PaxosMember } from "../cluster/cluster-map.ts";
 import type { CoreState, Term } from "./state.ts";
 import { mapForPeer } from "./voters.ts";
 import { hasGrantedLease, isBelowPromise } from "./votes.ts";

@@ -34,7 +34,7 @@
 import type { WriteBatch } from "../../base/effects.ts";
 import type { Hash, NodeId } from "../../base/ids.ts";
 import { type Ballot, NO_BALLOT } from "../ballot.ts";
-import type { ClusterMap } from "../cluster-map.ts";
+import type { ClusterMap } from "../cluster/cluster-map.ts";
 import type { RowOverlay } from "../services/overlay.ts";
 
 export type PaxosPhase =

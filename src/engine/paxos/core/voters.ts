@@ -3,7 +3,12 @@
  */
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { type ClusterMap, findVoter, isVoterDisk, type PaxosMember } from "../cluster-map.ts";
+import {
+  type ClusterMap,
+  findVoter,
+  isVoterDisk,
+  type PaxosMember,
+} from "../cluster/cluster-map.ts";
 import type { CoreState } from "./state.ts";
 
 export const selfOf = (state: CoreState): PaxosMember | null =>

@@ -32,9 +32,14 @@ import {
   SETTINGS_COUNT_MAX,
   SETTINGS_FORMAT,
   settingsOf,
-} from "../cluster-map.ts";
-import { clusterFormatOf, PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../finalized.ts";
-import { bootNumberOf, putReservation, reservationIn } from "../reservation.ts";
+} from "../cluster/cluster-map.ts";
+import {
+  clusterFormatOf,
+  PUT_FINALIZED,
+  RELEASE_FORMAT,
+  ZONES_FORMAT,
+} from "../cluster/finalized.ts";
+import { bootNumberOf, putReservation, reservationIn } from "../cluster/reservation.ts";
 import { decideAuthority } from "./authority.ts";
 import type { PaxosCommand } from "./command.ts";
 import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";

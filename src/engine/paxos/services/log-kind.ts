@@ -10,7 +10,7 @@ import { flag, list, struct, text, u53 } from "../../wire/codec.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { record } from "../../wire/record.ts";
-import { allMembers, type ClusterMap } from "../cluster-map.ts";
+import { allMembers, type ClusterMap } from "../cluster/cluster-map.ts";
 import { invitedNodes, mapOf } from "./cluster.ts";
 import type { View } from "./view.ts";
 

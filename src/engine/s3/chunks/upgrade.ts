@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { type Future, forEachTask, spawn, type Task } from "../../host/task.ts";
-import { RELEASE_FORMAT } from "../../paxos/finalized.ts";
+import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import {
   AUTOMATIC_FORMAT,
   assuredS3Format,

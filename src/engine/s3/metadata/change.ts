@@ -5,7 +5,7 @@
  * deletes the row.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { allMembers, decodeMap, leavingMembers } from "../../paxos/cluster-map.ts";
+import { allMembers, decodeMap, leavingMembers } from "../../paxos/cluster/cluster-map.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { AuditTrail, type ChangeOrigin } from "../audit/trail.ts";
 import { GC_QUEUE_FORMAT, s3FormatOf } from "./format.ts";

@@ -3,7 +3,7 @@
  * which it cannot read (paxos/services/formats.ts). So the format is raised by a command of its own, once every
  * member reads it, and until then the leader refuses every command that would write a newer row.
  */
-import { GARBAGE_FORMAT, IDENTITIES_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";
+import { GARBAGE_FORMAT, IDENTITIES_FORMAT, ZONES_FORMAT } from "../../paxos/cluster/finalized.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Command } from "./commands.ts";

@@ -6,7 +6,7 @@
 
 import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../../paxos/version-jump.ts";
+import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../../paxos/cluster/version-jump.ts";
 import {
   addedField,
   bytes,
@@ -36,7 +36,7 @@ export const COPY_COUNT = 3;
 
 /**
  * The commands per Paxos version that a stamp (a command's 53-bit ID) can number. The upper half of the
- * range is for the much larger versions after a recovery (paxos/version-jump.ts), with fewer commands
+ * range is for the much larger versions after a recovery (paxos/cluster/version-jump.ts), with fewer commands
  * each.
  */
 const INDEX_COUNT = 65_536;

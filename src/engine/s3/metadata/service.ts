@@ -6,8 +6,8 @@
 
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
+import { CLOCK_VERSIONS_FROM } from "../../paxos/cluster/version-jump.ts";
 import type { CommandResult, PaxosService } from "../../paxos/services/services.ts";
-import { CLOCK_VERSIONS_FROM } from "../../paxos/version-jump.ts";
 import { type AnswerOf, refused } from "../../wire/messages.ts";
 import { advanceLogCursors } from "../audit/trail.ts";
 import { ALL_BUCKETS } from "../feed/schema.ts";

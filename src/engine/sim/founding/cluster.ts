@@ -8,7 +8,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import { type ClusterMap, findVoter } from "../../paxos/cluster-map.ts";
+import { type ClusterMap, findVoter } from "../../paxos/cluster/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";
 import { canVote } from "../../paxos/core/voters.ts";
 import { storedVote } from "../../paxos/records.ts";

@@ -17,7 +17,7 @@ import { founderSettings, foundersIn } from "../../operations/join/founders.ts";
 import { findClaimedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { type DiskStage, PreparedStart } from "../../operations/join/prepared.ts";
-import type { FounderReport, PollRound } from "../../paxos/founding.ts";
+import type { FounderReport, PollRound } from "../../paxos/cluster/founding.ts";
 import { type Answer, refusalError, refused, type WireRequest } from "../../wire/messages.ts";
 import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
 import { sha256OfText } from "../paxos/world.ts";

@@ -3,7 +3,7 @@
  */
 import { concatBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { FounderReport } from "../../paxos/founding.ts";
+import type { FounderReport } from "../../paxos/cluster/founding.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { describePaxos, paxosWire } from "../paxos/world.ts";
 import { JOIN_KINDS } from "../scenario/words.ts";

@@ -19,7 +19,7 @@ import {
   surveyNodes,
 } from "../../operations/gather.ts";
 import { unfinishedOpsOn } from "../../operations/report.ts";
-import { noOwnerReason } from "../../volume/owner-calls.ts";
+import { noOwnerReason } from "../../volume/operator/owner-calls.ts";
 import { allMaps } from "../../volume/service.ts";
 import { mapStatus, ownerStatus, unusedStatus, type VolumeStatus } from "../../volume/status.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";

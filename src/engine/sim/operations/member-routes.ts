@@ -11,7 +11,7 @@ import {
   type SettingsParts,
   storedEntriesOf,
 } from "../../operations/members/settings.ts";
-import { allMembers } from "../../paxos/cluster-map.ts";
+import { allMembers } from "../../paxos/cluster/cluster-map.ts";
 import type { SimAdminHandlers } from "./admin-transport.ts";
 import { membersOf } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";

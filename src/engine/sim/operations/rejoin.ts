@@ -9,7 +9,7 @@ import { sleep, waitAtMost } from "../../host/host.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
 import { type Admitter, admitApplicant, getsLogKey } from "../../operations/join/admission.ts";
 import { attempt } from "../../operations/tasks.ts";
-import { Founder } from "../../paxos/founding.ts";
+import { Founder } from "../../paxos/cluster/founding.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import { sha256OfText } from "../paxos/world.ts";
 import { adminNodeOf } from "./admin-transport.ts";

@@ -7,7 +7,7 @@ import { membersJson } from "../../admin/operate.ts";
 import type { SentJson } from "../../admin/shape.ts";
 import { serveVolumeList } from "../../admin/volumes.ts";
 import { listUnfinished, unreachableMembers } from "../../operations/report.ts";
-import { nonVotersOf } from "../../paxos/cluster-map.ts";
+import { nonVotersOf } from "../../paxos/cluster/cluster-map.ts";
 import { adminNodeOf, type SimAdminHandlers } from "./admin-transport.ts";
 import { simulatedMetrics, simulatedStatus } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";

@@ -23,12 +23,12 @@ import { type ReplicaView, replicaView } from "../../operations/replica-view.ts"
 import { Reservations } from "../../operations/reservations.ts";
 import { attempt, joinTasks } from "../../operations/tasks.ts";
 import { Zones } from "../../operations/zones.ts";
-import { allMembers } from "../../paxos/cluster-map.ts";
-import type { Reachability } from "../../paxos/reach.ts";
+import { allMembers } from "../../paxos/cluster/cluster-map.ts";
+import type { Reachability } from "../../paxos/cluster/reach.ts";
 import { S3Admin } from "../../s3/admin/routes.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { listVolumes } from "../../volume/operator.ts";
+import { listVolumes } from "../../volume/operator/operator.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
 import type { PaxosCluster } from "../paxos/world.ts";

@@ -9,7 +9,12 @@ import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Op, WriteBatch } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../../paxos/ballot.ts";
-import { type ClusterMap, initialMap, majorityOf, mapInBatch } from "../../paxos/cluster-map.ts";
+import {
+  type ClusterMap,
+  initialMap,
+  majorityOf,
+  mapInBatch,
+} from "../../paxos/cluster/cluster-map.ts";
 import { hasLeaseQuorum } from "../../paxos/core/leases.ts";
 import { isLeaderReady } from "../../paxos/core/reads.ts";
 import type { PaxosEntry } from "../../paxos/core/state.ts";

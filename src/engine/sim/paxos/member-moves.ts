@@ -5,7 +5,12 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { isNonVoter, nonVotersOf, type PaxosMember, settingsOf } from "../../paxos/cluster-map.ts";
+import {
+  isNonVoter,
+  nonVotersOf,
+  type PaxosMember,
+  settingsOf,
+} from "../../paxos/cluster/cluster-map.ts";
 import { runFor } from "../world/steer.ts";
 import type { PaxosCheckers } from "./checkers.ts";
 import type { PaxosCluster } from "./world.ts";

@@ -22,7 +22,7 @@ import { kvStateOf as revisionsIn } from "../../kv/schema.ts";
 import type { KvView } from "../../kv/stored.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { EXPIRY_TIMER } from "../../paxos/clients.ts";
-import { allMembers, type ClusterMap, type PaxosMember } from "../../paxos/cluster-map.ts";
+import { allMembers, type ClusterMap, type PaxosMember } from "../../paxos/cluster/cluster-map.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosTiming } from "../../paxos/config.ts";
 import { hasLeaseQuorum } from "../../paxos/core/leases.ts";
 import { isLeaderReady } from "../../paxos/core/reads.ts";

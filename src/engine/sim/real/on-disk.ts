@@ -13,7 +13,7 @@ import { assessSigning } from "../../health/signing.ts";
 import { edgeRoot } from "../../log/format/merkle.ts";
 import { readLatch } from "../../log/merge/files.ts";
 import { mergeRows as logRows, readEdge } from "../../log/merge/records.ts";
-import { allMembers, majorityOf } from "../../paxos/cluster-map.ts";
+import { allMembers, majorityOf } from "../../paxos/cluster/cluster-map.ts";
 import { isOldCopy } from "../../paxos/records.ts";
 import { STATUS_ROWS_MAX } from "../../s3/admin/routes.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";

@@ -7,7 +7,7 @@ import type { ClusterImage, NodeImage } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
-import { reservationIn } from "../../paxos/reservation.ts";
+import { reservationIn } from "../../paxos/cluster/reservation.ts";
 import { LogAutomation } from "../log/automation.ts";
 import type { NodeSim } from "../node/area.ts";
 import { SimMembership } from "../operations/members.ts";

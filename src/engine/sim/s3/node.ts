@@ -12,7 +12,7 @@ import { sleep } from "../../host/host.ts";
 import { Pipe, type PipeMessage } from "../../host/pipe.ts";
 import type { CursorStore } from "../../host/saved-cursor.ts";
 import { Future, type Task, TaskScope } from "../../host/task.ts";
-import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
+import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
   type ChunkDiskInfo,

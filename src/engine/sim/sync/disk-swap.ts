@@ -8,7 +8,7 @@
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, prng } from "../../base/prng.ts";
-import { mapInBatch } from "../../paxos/cluster-map.ts";
+import { mapInBatch } from "../../paxos/cluster/cluster-map.ts";
 import { kvPutRequest, type PaxosClients } from "../paxos/clients.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import { runFor } from "../world/steer.ts";

@@ -5,6 +5,9 @@
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import type { CompareResult } from "../../volume/commands.ts";
+import { cloneSnapshot, flattenVolume } from "../../volume/layers/operator.ts";
+import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
+import type { VolumeNode } from "../../volume/node.ts";
 import {
   addRegion,
   comparisonLines,
@@ -12,12 +15,9 @@ import {
   lossOf,
   type MirrorComparison,
   newComparison,
-} from "../../volume/comparison.ts";
-import { cloneSnapshot, flattenVolume } from "../../volume/layers/operator.ts";
-import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
-import type { VolumeNode } from "../../volume/node.ts";
-import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator.ts";
-import { commandOwner } from "../../volume/owner-calls.ts";
+} from "../../volume/operator/comparison.ts";
+import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator/operator.ts";
+import { commandOwner } from "../../volume/operator/owner-calls.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { runVerb, type Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";

@@ -9,7 +9,7 @@ import type { ExportLink, LinkHooks } from "../../volume/attach/finder.ts";
 import type { Roster } from "../../volume/attach/roster.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
 import type { IoDone } from "../../volume/disk.ts";
-import { attachmentTag, PROCESS_DIGITS } from "../../volume/owner/generations.ts";
+import { attachmentTag, PROCESS_DIGITS } from "../../volume/owner/clients/generations.ts";
 import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";

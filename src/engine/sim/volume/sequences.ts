@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { type Task, TaskScope } from "../../host/task.ts";
 import type { MapEdit } from "../../volume/edits.ts";
-import { editVolume } from "../../volume/operator.ts";
+import { editVolume } from "../../volume/operator/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";

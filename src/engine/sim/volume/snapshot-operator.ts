@@ -19,7 +19,7 @@ import {
 import { type DiffBase, readSnapshot, requestExtents } from "../../volume/layers/snapshot-disk.ts";
 import { readySnapshots, treeOf } from "../../volume/layers/tree.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { deleteVolume, editVolume } from "../../volume/operator.ts";
+import { deleteVolume, editVolume } from "../../volume/operator/operator.ts";
 import { type BlockRange, blocksIn, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA, type VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";

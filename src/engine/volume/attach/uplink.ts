@@ -9,7 +9,7 @@ import type { VolumeCalls } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
 import type { ClientRecords } from "../names.ts";
-import { NO_REPLAY } from "../owner/admission.ts";
+import { NO_REPLAY } from "../owner/clients/admission.ts";
 import type { PeerReleases } from "../releases.ts";
 import { laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
 import { type FromOwner, Stream } from "../stream.ts";

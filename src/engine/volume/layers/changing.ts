@@ -7,7 +7,7 @@ import { sleep } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
 import type { LayerTree } from "../../wire/volume-layers.ts";
 import type { IoDone, IoError } from "../disk.ts";
-import type { Gateways } from "../owner/gateways.ts";
+import type { Gateways } from "../owner/clients/gateways.ts";
 import type { OwnerReads } from "../owner/reads.ts";
 import type { OwnerState } from "../owner/state.ts";
 import { awaitIdleMap, swapMap } from "../owner/swap.ts";

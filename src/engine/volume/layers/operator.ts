@@ -7,14 +7,14 @@ import { SNAPSHOTS_MAX, type Snapshot } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { VOLUME_NAME, type VolumeDraft } from "../map.ts";
 import type { VolumeNode } from "../node.ts";
-import { createVolume } from "../operator.ts";
+import { createVolume } from "../operator/operator.ts";
 import {
   checkLayerSupport,
   commandOwner,
   findMap,
   OWNER_CALL_MS,
   tryOwnerCommand,
-} from "../owner-calls.ts";
+} from "../operator/owner-calls.ts";
 import type { UniqueBlocks } from "./commands.ts";
 import { changeTokenOf } from "./descent.ts";
 import type { FlattenProgress } from "./flatten.ts";

@@ -16,8 +16,8 @@ import {
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
-import { findMap } from "../owner-calls.ts";
-import { isRestoring, restoreOverError } from "../restoring.ts";
+import { findMap } from "../operator/owner-calls.ts";
+import { isRestoring, restoreOverError } from "../operator/restoring.ts";
 import { type BlockRange, dataOffset } from "../runs.ts";
 import { diffBaseOfToken } from "./descent.ts";
 import { findSnapshot, type SnapshotRequest } from "./operator.ts";

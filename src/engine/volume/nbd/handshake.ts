@@ -7,7 +7,7 @@ import { concatBytes, equalBytes, readU32be, u32be, u64be, utf8 } from "../../ba
 import { type Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { Lineage } from "../attach/lineage.ts";
-import { isClientTag } from "../owner/generations.ts";
+import { isClientTag } from "../owner/clients/generations.ts";
 import { NbdInput } from "./input.ts";
 import {
   ALLOCATION,

@@ -25,7 +25,7 @@ import {
   type Write,
 } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
-import { attachmentOf } from "../owner/generations.ts";
+import { attachmentOf } from "../owner/clients/generations.ts";
 import type { BlockRange } from "../runs.ts";
 import { blockStatus, type FetchChanges } from "./block-status.ts";
 import { confirmClient, READ_AHEAD_BYTES } from "./confirm.ts";

@@ -10,7 +10,7 @@ import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { IoDone } from "../disk.ts";
 import { applyMapEdit, type MapEdit } from "../edits.ts";
 import { cleanNodes } from "../map.ts";
-import type { Gateways } from "./gateways.ts";
+import type { Gateways } from "./clients/gateways.ts";
 import type { Peer } from "./peer.ts";
 import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";

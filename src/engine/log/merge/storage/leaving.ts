@@ -6,7 +6,7 @@
 import type { Snapshot } from "../../../base/effects.ts";
 import { unlessDamaged } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { anyMemberOf, decodeMap, settingsOf } from "../../../paxos/cluster-map.ts";
+import { anyMemberOf, decodeMap, settingsOf } from "../../../paxos/cluster/cluster-map.ts";
 import { replicatedKeys } from "../../../store/keys.ts";
 import { type AnswerOf, refused } from "../../../wire/messages.ts";
 import type { MergeConfig } from "../config.ts";

@@ -1,0 +1,184 @@
+/**
+ * Gives a restored bucket the settings of the saved one. They are sent as any S3 client would send
+ * them, and only after the objects, which they might otherwise refuse, expire or expose.
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import { requestCluster } from "../../client/ask-in-turn.ts";
+import type { S3ClientRequest } from "../../client/s3.ts";
+import { UNFINISHED_TAG } from "../../health/unfinished.ts";
+import {
+  getOwnership,
+  getPublicAccessBlock,
+  UNKNOWN_KEYS_HEADER,
+} from "../../s3/api/access/policy-operations.ts";
+import { bucketAclOf, policyTextOf } from "../../s3/api/access/settings.ts";
+import { element, leaf } from "../../s3/api/body/xml.ts";
+import { PUBLIC_OBJECTS_HEADER } from "../../s3/api/buckets/bucket.ts";
+import { getCors } from "../../s3/api/buckets/cors.ts";
+import { getLifecycle } from "../../s3/api/buckets/lifecycle.ts";
+import type { SettingCall } from "../../s3/api/call.ts";
+import { getBucketEncryption } from "../../s3/api/data/encryption.ts";
+import { configurationXml } from "../../s3/api/lock/operations.ts";
+import { getBucketTagging } from "../../s3/api/objects/attributes.ts";
+import type { S3Response } from "../../s3/api/request.ts";
+import type { SettingName } from "../../s3/metadata/schema.ts";
+import { type RetentionRule, rowKeys } from "../../s3/metadata/schema.ts";
+import { usageOf } from "../../s3/metadata/usage.ts";
+import type { GatewayFailover } from "./any-gateway.ts";
+import type { SavedBucket } from "./saved-bucket.ts";
+import type { RestoreDestination } from "./volume.ts";
+
+/** The query parameter and the renderer of each setting. `restoreBucketSettings` sets the ACL and the policy itself. */
+const SETTINGS: Record<
+  Exclude<SettingName, "acl" | "policy">,
+  readonly [query: string, render: (call: SettingCall) => S3Response]
+> = {
+  cors: ["cors", getCors],
+  lifecycle: ["lifecycle", getLifecycle],
+  encryption: ["encryption", getBucketEncryption],
+  ownership: ["ownershipControls", getOwnership],
+  tagging: ["tagging", getBucketTagging],
+  publicAccessBlock: ["publicAccessBlock", getPublicAccessBlock],
+};
+const PRIVATE = element(
+  "PublicAccessBlockConfiguration",
+  leaf("IgnorePublicAcls", true),
+  leaf("RestrictPublicBuckets", true),
+);
+
+export type RestoredBucket = RestoreDestination & {
+  readonly gateway: GatewayFailover;
+  readonly name: string;
+  /** Whether the new bucket gets the ACLs and the whole policy, or only the policy's Deny statements. */
+  readonly keepsAccess: boolean;
+};
+
+const put = (
+  { gateway, name }: RestoredBucket,
+  setting: string,
+  request: Pick<S3ClientRequest, "body" | "headers">,
+) =>
+  gateway.run((client) =>
+    client.headersOf({ ...request, method: "PUT", path: name, query: { [setting]: "" } }),
+  );
+
+export const setVersioning = (copy: RestoredBucket, status: string) =>
+  put(copy, "versioning", { body: element("VersioningConfiguration", leaf("Status", status)) });
+
+const setLock = (copy: RestoredBucket, rule: RetentionRule | null) =>
+  put(copy, "object-lock", { body: element("ObjectLockConfiguration", configurationXml(rule)) });
+
+export async function enableObjectLock(copy: RestoredBucket): Promise<void> {
+  await setVersioning(copy, "Enabled");
+  await setLock(copy, null);
+}
+
+/**
+ * Creates the bucket. Returns true if an earlier run of the restore `id` created it, and throws
+ * S3_CONFLICT if anything else did.
+ */
+export async function createRestoredBucket(
+  { bucket }: SavedBucket,
+  copy: RestoredBucket,
+  id: string,
+): Promise<boolean> {
+  const isPublic = bucket.isPublic && copy.keepsAccess;
+  const headers = isPublic ? { "x-amz-acl": "public-read", [PUBLIC_OBJECTS_HEADER]: "true" } : {};
+  const tag = element("Tag", leaf("Key", UNFINISHED_TAG), leaf("Value", id));
+  // Without a body, a request for a bucket that exists succeeds.
+  const body = element("CreateBucketConfiguration", element("Tags", tag));
+  let isResumed = false;
+  try {
+    await copy.gateway.run((client) =>
+      client.headersOf({ method: "PUT", path: copy.name, headers, body }),
+    );
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "S3_CONFLICT") throw error;
+    isResumed = await isUnfinished(copy, id);
+    if (!isResumed)
+      throw new EngineError(
+        error.code,
+        `the bucket ${copy.name} exists: delete it, or name another with --as`,
+      );
+  }
+  await put(copy, "publicAccessBlock", { body: PRIVATE });
+  // Releases before 0.4.0 ignore the tags of a new bucket.
+  await put(copy, "tagging", { body: element("Tagging", element("TagSet", tag)) });
+  return isResumed;
+}
+
+async function isUnfinished({ gateway, name }: RestoredBucket, id: string): Promise<boolean> {
+  const request = { method: "GET", path: name, query: { tagging: "" } } as const;
+  try {
+    const tagging = await gateway.run((client) => client.xml(request, "Tagging"));
+    const tags = tagging.all("TagSet").flatMap((set) => set.all("Tag"));
+    return tags.some((tag) => tag.text("Key") === UNFINISHED_TAG && tag.text("Value") === id);
+  } catch (error) {
+    if (error instanceof EngineError && error.code !== "UNAVAILABLE") return false;
+    throw error;
+  }
+}
+
+export async function restoreBucketSettings(
+  { bucket, read }: SavedBucket,
+  copy: RestoredBucket,
+): Promise<void> {
+  const { gateway, cluster, name, timeoutMs, keepsAccess } = copy;
+  /** Copies one setting to the new bucket, or deletes it there if the saved bucket lacks it. */
+  const restore = async (setting: keyof typeof SETTINGS): Promise<void> => {
+    const [query, render] = SETTINGS[setting];
+    const headers = {};
+    if (read((rows) => rows.has(rowKeys.setting(bucket.id, setting)))) {
+      const { body = "" } = render({ bucket, read, responseHeaders: headers });
+      await put(copy, query, { body, headers });
+    } else
+      await gateway.run((client) =>
+        client.headersOf({ method: "DELETE", path: name, query: { [query]: "" } }),
+      );
+  };
+  if (bucket.versioning !== "") await setVersioning(copy, bucket.versioning);
+  if (bucket.lock !== null) await setLock(copy, bucket.lock.rule);
+  if (keepsAccess)
+    await put(copy, "acl", { headers: { "x-amz-acl": read((rows) => bucketAclOf(rows, bucket)) } });
+  const quotaBytes = read((rows) => usageOf(rows, bucket.id))?.quotaBytes ?? null;
+  for (let isSet = quotaBytes === null; !isSet; )
+    ({ isSet } = await requestCluster(cluster, "POST /s3/quota", timeoutMs, {
+      body: { bucket: name, quotaBytes },
+    }));
+  for (const setting of Object.keys(SETTINGS) as (keyof typeof SETTINGS)[])
+    if (setting !== "publicAccessBlock") await restore(setting);
+  const saved = read((rows) => policyTextOf(rows, bucket));
+  const policy = saved === null || keepsAccess ? saved : denialsFor(name, saved);
+  if (policy !== null) {
+    const headers = { [UNKNOWN_KEYS_HEADER]: "true" };
+    const unknown = (await put(copy, "policy", { body: policy, headers }))[UNKNOWN_KEYS_HEADER];
+    if (unknown !== undefined)
+      copy.logLine(`the policy of ${name} names access keys that this cluster lacks: ${unknown}`);
+  }
+  // The public access block is restored last, because it has kept the bucket private until now.
+  await restore("publicAccessBlock");
+}
+
+type Statement = { readonly Effect: string } & Partial<
+  Record<"Resource" | "NotResource", string | string[]>
+>;
+
+/** The Deny statements of a policy, for a bucket of another name. Null if it has none. */
+function denialsFor(name: string, text: string): string | null {
+  const policy = JSON.parse(text) as { readonly Statement: Statement | readonly Statement[] };
+  // Renames the bucket in an ARN. A `*` in the old name also matches object keys, so it is kept.
+  const renamed = (resource: string): string =>
+    resource.replace(
+      /^(arn:aws:s3:::)([^/]*)/,
+      (_, arn, old) => arn + name + (old.includes("*") ? "*" : ""),
+    );
+  const denials = [policy.Statement]
+    .flat()
+    .filter(({ Effect }) => Effect === "Deny")
+    .map((each) => {
+      const element = each.Resource === undefined ? "NotResource" : "Resource";
+      return { ...each, [element]: [each[element] ?? []].flat().map(renamed) };
+    });
+  return denials.length === 0 ? null : JSON.stringify({ ...policy, Statement: denials });
+}

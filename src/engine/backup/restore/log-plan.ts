@@ -1,0 +1,166 @@
+/**
+ * The log in `cairn backup restore`: opens the copy of --log-from, picks the backup to take the log
+ * from, queries the witnesses, and reports whether the log will fork (docs/reference/backup-rules.md).
+ */
+import { resolve } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { pluralized } from "../../base/text.ts";
+import { createLogTrust } from "../../client/audit/trust.ts";
+import { queryWitnesses, stalenessErrorOf } from "../../client/audit/witnesses.ts";
+import { urlSource } from "../../client/log/client.ts";
+import { PUBLISHED_FILES } from "../../client/publish/copy.ts";
+import { REQUEST_TRIES_MIN, retryingSource } from "../../client/retry.ts";
+import { DirTarget } from "../../client/target/dir-target.ts";
+import type { TargetOptions } from "../../client/target/target.ts";
+import { verifyCheckpoint } from "../../log/format/log-key.ts";
+import { parsePolicy, policyText, type TrustPolicy } from "../../log/format/policy.ts";
+import type { LogSource } from "../../log/format/verify.ts";
+import { readBytes } from "../../node/os/read-whole.ts";
+import { fileError } from "../../node/os/write-file.ts";
+import { savedHead, vkeyIn } from "../log.ts";
+import { openPublishedLog, type PublishedLog } from "../published-log.ts";
+import type { Manifest } from "../repository/manifest.ts";
+import type { OpenBackup } from "../repository/repository.ts";
+import { type BackupList, findNewestLog, type NewestLog } from "./newer-log.ts";
+import { gatherReceiptKeys } from "./receipt-keys.ts";
+
+const CHECKPOINT_LIMIT = { of: "a checkpoint", bytesMax: 64 * 1_024 };
+const REFUSAL_ADVICE =
+  "to keep that witness, restore with --log-from and a copy that has all it has cosigned, or with --new-log";
+
+type Restoring = TargetOptions & {
+  logLine(text: string): void;
+  readonly options: Partial<Record<"log-from" | "new-log" | "checkpoint", string | undefined>>;
+};
+
+export type LogRestorePlan = {
+  /** The saved log to restore, and the number of the backup that has it. */
+  readonly log: Manifest["log"];
+  readonly logBackup: number;
+  readonly published: PublishedLog | undefined;
+  /** The verifier keys of all nodes that are known to have given receipts for this log. */
+  readonly receiptKeys: readonly string[];
+  /** The size from which the restored log goes on. */
+  readonly size: number;
+  /** How many entries --checkpoint or an unusable later backup has beyond `size`. Null without either. */
+  readonly lostEntries: number | null;
+  readonly witnesses: readonly { readonly name: string; readonly size: number | null }[];
+  /** A sentence that says whether the log will fork. */
+  readonly outlook: string;
+};
+
+/** Plans the log's restore before any write. Throws if the copy or the checkpoint belongs to another log. */
+export async function planLogRestore(
+  ctx: Restoring,
+  backup: OpenBackup,
+  repository: BackupList,
+): Promise<LogRestorePlan> {
+  const { "log-from": from, checkpoint: file } = ctx.options;
+  const { manifest } = backup;
+  const vkey = vkeyIn(manifest.log);
+  const given = file === undefined ? null : verifyCheckpoint(await readNote(file), vkey);
+  const copy = from === undefined ? undefined : sourceAt(ctx, from);
+  let published = copy && (await openPublishedLog(copy, vkey));
+  const {
+    log,
+    number: logBackup,
+    unusableSize,
+  } = await chooseLog(ctx, backup, repository, published);
+  const note = published && published.head.size >= log.size ? published.note : log.checkpoint;
+  const options = {
+    waitMs: ctx.timeoutMs,
+    trust: createLogTrust(vkey, savedPolicy(ctx, manifest)),
+  };
+  const isAsked = note !== null && ctx.options["new-log"] === undefined;
+  const testimonies = isAsked ? await queryWitnesses(options, createLogTrust(vkey).open(note)) : [];
+  for (const later of [given, ...testimonies.map(({ checkpoint }) => checkpoint)])
+    published = await published?.extendedTo(later);
+  await published?.mustAgreeWith(savedHead(log), "the backup");
+  await published?.mustAgreeWith(given, "--checkpoint");
+  const size = Math.max(log.size, published?.head.size ?? 0);
+  const isCurrent = published?.head.size === size;
+  if (published !== undefined && !isCurrent)
+    ctx.logLine(
+      `warning: the published copy has size ${published.head.size}, less than the backup`,
+    );
+
+  let isDoubted = false;
+  for (const each of testimonies) {
+    // A witness that disagrees only causes a warning, since the policy's quorum may not need it.
+    const compared = published?.mustAgreeWith(each.checkpoint, `the witness ${each.name} knows`);
+    const doubt =
+      (await compared?.catch((error: Error) => error)) ?? stalenessErrorOf([each], size);
+    isDoubted ||= doubt !== null;
+    if (doubt !== null) ctx.logLine(`warning: ${doubt.message}; ${REFUSAL_ADVICE}`);
+    else if (each.size === null)
+      ctx.logLine(`warning: the witness ${each.name} could not be asked: ${each.problem}`);
+  }
+
+  const signedSize = Math.max(size, given?.size ?? 0, unusableSize);
+  const lostEntries = given === null && signedSize === size ? null : signedSize - size;
+  const witnessedSize = Math.max(0, ...testimonies.map((each) => each.size ?? 0));
+  const isKept = isCurrent && !lostEntries && !isDoubted;
+  const outlook = isKept
+    ? `the log goes on from size ${size}, with ${pluralized(size - log.size, "entry", "entries")} from the published copy; it forks only if a client or a witness has seen more`
+    : forkText(
+        size,
+        witnessedSize > size + (lostEntries ?? 0) ? witnessedSize - size : lostEntries,
+      );
+  const witnesses = testimonies.map(({ name, size }) => ({ name, size }));
+  const isNewLog = ctx.options["new-log"] !== undefined;
+  const receiptKeys = isNewLog
+    ? []
+    : await gatherReceiptKeys(backup, repository, copy, ctx.logLine);
+  return { log, logBackup, published, receiptKeys, size, lostEntries, witnesses, outlook };
+}
+
+/** A new log cannot fork the old one, so it keeps to the entries of the chosen backup. */
+async function chooseLog(
+  { options, logLine }: Restoring,
+  backup: OpenBackup,
+  repository: BackupList,
+  published: PublishedLog | undefined,
+): Promise<NewestLog> {
+  const { number, manifest } = backup;
+  if (options["new-log"] !== undefined) return { number, log: manifest.log, unusableSize: 0 };
+  const newest = await findNewestLog(backup, repository, published, logLine);
+  const more = pluralized(newest.log.size - manifest.log.size, "more entry", "more entries");
+  if (newest.number !== number)
+    logLine(`the log comes from backup ${newest.number}, which has ${more} than backup ${number}`);
+  return newest;
+}
+
+function sourceAt(ctx: Restoring, from: string): LogSource {
+  const retryPolicy = { waitMs: ctx.timeoutMs, triesMin: REQUEST_TRIES_MIN };
+  if (/^https?:/.test(from) && URL.canParse(from))
+    return retryingSource(urlSource(from, ctx.timeoutMs, ctx.signal), retryPolicy, "LOG_ENCODING");
+  const path = from.replace(/^dir:/, "");
+  if (path === "" || /^(s3:|\w+:\/\/)/.test(from))
+    throw new EngineError("BAD_OPTION", `--log-from ${from}: expected a directory or an HTTP URL`);
+  return new DirTarget({ name: from, path: resolve(path) }, PUBLISHED_FILES, ctx);
+}
+
+const readNote = (path: string): Promise<Uint8Array> =>
+  readBytes(path, CHECKPOINT_LIMIT).catch((cause: unknown) => {
+    throw cause instanceof EngineError ? cause : fileError(path, cause);
+  });
+
+/** Parses the saved witness policy. It was saved unchecked, and a broken one must not stop a restore. */
+function savedPolicy({ logLine }: Restoring, { witnessPolicy }: Manifest): TrustPolicy | undefined {
+  if (witnessPolicy === undefined) return undefined;
+  try {
+    return parsePolicy(policyText(Uint8Array.fromBase64(witnessPolicy)));
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    logLine(`warning: no witness was asked, because the saved policy is invalid: ${error.message}`);
+    return undefined;
+  }
+}
+
+function forkText(size: number, lost: number | null): string {
+  const outcome =
+    "other entries will get their indexes, and clients that saw them will reject the log";
+  if (lost === null || lost === 0)
+    return `warning: the log may fork. It goes on from size ${size}${lost === 0 ? ", which the given checkpoint does not exceed" : ""}. If more entries were signed, ${outcome}`;
+  return `warning: the log will fork by ${pluralized(lost, "entry", "entries")}. It goes on from size ${size}, but ${size + lost} were signed: ${outcome}`;
+}

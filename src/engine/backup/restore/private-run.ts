@@ -1,0 +1,65 @@
+/**
+ * Runs a restored cluster on this machine for a while, before anybody else can use it. Its nodes get
+ * temporary settings: loopback ports, a token of their own, and neither NBD nor S3. No client can
+ * renew a lease meanwhile, so none expires.
+ */
+import { join } from "node:path";
+import { type ClientCluster, resolveCluster } from "../../client/cluster.ts";
+import { CONFIG_FILE, loadNode } from "../../node/config/config.ts";
+import { writeConfig } from "../../node/config/write-config.ts";
+import { type Cluster, findFreePorts } from "../../node/directory/cluster-folder.ts";
+import { endpointsOn } from "../../node/directory/derived-config.ts";
+import { LOOPBACK_HOST } from "../../node/os/endpoint.ts";
+import { random } from "../../node/os/random.ts";
+import { CONFIG_LIMIT, readText } from "../../node/os/read-whole.ts";
+import { replaceFile } from "../../node/os/replace-file.ts";
+import { ClusterProcesses } from "../../node/up/cluster-processes.ts";
+
+export async function withIsolatedCluster(
+  cluster: Cluster,
+  work: (running: ClientCluster) => Promise<void>,
+): Promise<void> {
+  const ports = await findFreePorts(3 * cluster.nodes.length);
+  const nodes = cluster.nodes.map((node, at) => ({
+    ...node,
+    ...endpointsOn(LOOPBACK_HOST, ports.slice(3 * at)),
+  }));
+  const [adminToken, logToken] = [random(16).toHex(), random(16).toHex()];
+  const configs = new Map<string, string>();
+  for (const { id: self, dir, peer, admin, log } of nodes) {
+    const { clusterId, merge, members } = await loadNode(dir);
+    const path = join(dir, CONFIG_FILE);
+    configs.set(path, await readText(path, CONFIG_LIMIT));
+    await writeConfig(dir, {
+      clusterId,
+      origin: merge.origin,
+      logKey: merge.logPublicKey,
+      self,
+      listen: { peer, admin, log },
+      adminToken,
+      members: members.map((member, at) => ({
+        ...member,
+        ...endpointsOn(LOOPBACK_HOST, ports.slice(3 * at)),
+      })),
+      knobs: {},
+      settings: { listen: { logToken } },
+    });
+  }
+  const processes = new ClusterProcesses(
+    { ...cluster, nodes },
+    {
+      merge: false,
+      keepsLeases: true,
+      restart: false,
+      log: { level: "error", format: "text" },
+      logLine: () => {},
+    },
+  );
+  await processes.start({ needsLog: false });
+  try {
+    await work(await resolveCluster(nodes[0]?.dir));
+  } finally {
+    await processes.stop();
+  }
+  for (const [path, text] of configs) await replaceFile(path, text, 0o600);
+}

@@ -1,0 +1,234 @@
+/**
+ * Restores a saved volume into a running cluster, as a new one. Each block is written once,
+ * and blocks of zeros not at all.
+ */
+
+import { rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { inferRelease, type VolumeAnswer } from "../../admin/answers.ts";
+import { freeBuffer } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { mapInOrder } from "../../base/in-order.ts";
+import { tryEachNode } from "../../client/ask-in-turn.ts";
+import { type ClientCluster, type ClientNode, requestEach } from "../../client/cluster.ts";
+import { VolumeClient } from "../../client/volume.ts";
+import { callAdminPort, streamAdmin } from "../../node/http/admin-client.ts";
+import { makeDurableFolder } from "../../node/os/make-folder.ts";
+import { stateFolder } from "../../node/os/state-folder.ts";
+import { REPORT_TIMEOUT_MS } from "../../operations/gather.ts";
+import { defaultQuorum } from "../../volume/map.ts";
+import { restoreIdOf } from "../../volume/operator/restoring.ts";
+import {
+  type PositionedExtent,
+  readSavedVolume,
+  VOLUME_START,
+  type VolumePosition,
+} from "../merged-layers.ts";
+import type { BackupProgress } from "../progress.ts";
+import type { BlobStore } from "../repository/blobs.ts";
+import type { SavedVolume } from "../repository/manifest.ts";
+import { TRANSIENT_CODES } from "../source.ts";
+import { RestoreJournal, type RestorePhase } from "./journal.ts";
+
+const WRITES_MAX = 8;
+/** The progress is saved after this many writes. */
+const SAVE_WRITES = 256;
+
+export type RestoreDestination = {
+  readonly cluster: ClientCluster;
+  readonly timeoutMs: number;
+  readonly progress: BackupProgress;
+  logLine(text: string): void;
+};
+
+type Into = RestoreDestination & {
+  readonly reuseName?: boolean;
+  /** The restore's ID in the cluster. Without one, the volume is not marked as unfinished. */
+  readonly restore?: string | undefined;
+};
+
+/** Restores a volume into a cluster that no client can reach. A volume that exists is taken for an interrupted try. */
+export async function restoreVolume(
+  blobs: BlobStore,
+  saved: SavedVolume,
+  into: Into,
+  step: RestorePhase<VolumePosition>,
+): Promise<void> {
+  const client = new VolumeClient(into.cluster, into.timeoutMs);
+  if (!(await client.list()).some(({ name }) => name === saved.name))
+    await create(client, saved, into);
+  await fill(blobs, saved, into, step);
+  if (saved.exclusive)
+    await client.request("POST /volumes/:name/set", {
+      name: saved.name,
+      body: { exclusive: true },
+    });
+}
+
+/**
+ * Adds the restore ID that marks the volume as unfinished, and leaves out older nodes, which cannot
+ * store it. If the cluster is too old for the marker, the restore goes without.
+ */
+async function withMark(
+  into: Into,
+  saved: SavedVolume,
+): Promise<Into & { readonly isMixed: boolean }> {
+  const answers = await requestEach(into.cluster.nodes, (node) =>
+    callAdminPort(node, "GET /status", REPORT_TIMEOUT_MS),
+  );
+  const statuses = answers.flatMap(({ value }) => value ?? []);
+  const older = statuses.filter(({ knowsUnfinished }) => knowsUnfinished !== true);
+  const isMixed = older.length > 0;
+  if (isMixed)
+    into.logLine(`warning: nodes of an earlier release serve ${saved.name} before it is complete`);
+  // A leader of release 0.2.0 cannot mark a volume as unfinished, so none is marked while such a node may lead.
+  if (isMixed && (older.length === statuses.length || older.some((each) => inferRelease(each) < 3)))
+    return { ...into, isMixed };
+  const nodes = answers
+    .filter(({ value }) => value === null || value.knowsUnfinished)
+    .map(({ node }) => node);
+  const restore = restoreIdOf(JSON.stringify([saved.sizeBytes, saved.layers]));
+  return { ...into, cluster: { ...into.cluster, nodes }, restore, isMixed };
+}
+
+/**
+ * Restores a volume into a cluster in use. If interrupted, it leaves the volume marked as unfinished,
+ * and its position in a journal on this machine. Without a matching journal, the next run writes every
+ * block again. Throws VOLUME_EXISTS if a client may have written to the volume, or if the volume holds
+ * other data.
+ */
+export async function restoreVolumeLive(
+  blobs: BlobStore,
+  saved: SavedVolume,
+  given: Into,
+): Promise<void> {
+  const { name } = saved;
+  let into = await withMark(given, saved);
+  const client = new VolumeClient(into.cluster, into.timeoutMs);
+  const { cluster } = await client.request("GET /status", {});
+  const path = join(stateFolder(), "restores", Bun.SHA256.hash(`${cluster} ${name}`, "hex"));
+  type Entries = { stopped: VolumePosition & { readonly state: string } };
+  const step = (await RestoreJournal.open<Entries>(path, saved)).step("stopped");
+  const find = async (): Promise<VolumeAnswer | undefined> =>
+    (await client.list()).find((each) => each.name === name);
+  const stateOf = (found: VolumeAnswer | undefined): string | null => {
+    if (found === undefined || found.allocatedBytes === null) return null;
+    const stamps = found.mirrors.map(({ prefix }) => prefix);
+    const newest = stamps.sort(new Intl.Collator("en", { numeric: true }).compare).at(-1);
+    return `${found.allocatedBytes} bytes at ${newest}${found.isUnfinished ? ", marked" : ""}`;
+  };
+  const before = await find();
+  let position: VolumePosition = VOLUME_START;
+  if (step.position !== undefined && step.position.state === stateOf(before)) {
+    position = step.position;
+    // An earlier release began this restore without a marker.
+    if (!before?.isUnfinished) into = { ...into, restore: undefined };
+  } else if (before?.isUnfinished && into.isMixed)
+    throw new EngineError(
+      "VOLUME_EXISTS",
+      `a client may have written to the unfinished volume ${name}: delete it`,
+    );
+  else await create(client, saved, into);
+  if (before !== undefined) into.logLine(`going on with the unfinished restore of ${name}`);
+  const { restore } = into;
+  await rm(path, { force: true }).catch(() => {});
+  try {
+    await fill(blobs, saved, into, {
+      position,
+      async save(reached) {
+        position = reached;
+      },
+    });
+    if (saved.exclusive)
+      await client.request("POST /volumes/:name/set", { name, body: { exclusive: true } });
+  } catch (error) {
+    const found = await find().catch(() => undefined);
+    // Another run may have finished the volume, or the operator replaced it.
+    const isTaken = error instanceof EngineError && error.code === "VOLUME_EXISTS";
+    if (restore !== undefined && (isTaken || !found?.isUnfinished)) throw error;
+    const keep = async (): Promise<boolean> => {
+      const state = stateOf(found);
+      const isDamage = error instanceof EngineError && error.code === "BACKUP_DAMAGED";
+      if (state === null || position.offset === 0 || isDamage) return false;
+      await makeDurableFolder(dirname(path), 0o700);
+      await step.save({ ...position, state });
+      return true;
+    };
+    if (await keep().catch(() => false))
+      into.logLine(
+        `the volume ${name} is incomplete: run the same command again to go on, or delete it`,
+      );
+    else
+      await client
+        .request("DELETE /volumes/:name", { name })
+        .catch(() => into.logLine(`the volume ${name} is incomplete: delete it`));
+    throw error;
+  }
+  if (restore === undefined) return;
+  await tryEachNode(into.cluster, {
+    timeoutMs: into.timeoutMs,
+    tryNext: TRANSIENT_CODES,
+    ask: (node, leftMs) =>
+      callAdminPort(node, "POST /volumes/:name/finish-restore", leftMs, {
+        name,
+        body: { restore },
+      }),
+  });
+}
+
+async function create(client: VolumeClient, saved: SavedVolume, into: Into): Promise<void> {
+  const { name, sizeBytes, answer } = saved;
+  const { members } = await client.request("GET /status", {});
+  const mirrors = Math.min(saved.mirrors, members.length);
+  const isDefault = saved.writeQuorum === defaultQuorum(saved.mirrors);
+  const writeQuorum = isDefault ? defaultQuorum(mirrors) : Math.min(saved.writeQuorum, mirrors);
+  await client.request("POST /volumes", {
+    body: {
+      name,
+      sizeBytes,
+      mirrors,
+      writeQuorum,
+      answer,
+      reuseName: into.reuseName,
+      restore: into.restore,
+    },
+  });
+  if (mirrors < saved.mirrors)
+    into.logLine(
+      `the volume ${name} had ${saved.mirrors} mirrors, and has ${mirrors} in this smaller cluster`,
+    );
+}
+
+async function fill(
+  blobs: BlobStore,
+  saved: SavedVolume,
+  { cluster, timeoutMs, progress, restore }: Into,
+  step: RestorePhase<VolumePosition>,
+): Promise<void> {
+  const advance = progress(`volume ${saved.name}`);
+  let usual: ClientNode | null = null;
+  const write = async ({ offset, data, position }: PositionedExtent): Promise<VolumePosition> => {
+    const request = { name: saved.name, query: { offset, restore }, body: data };
+    const ask = async (node: ClientNode): Promise<void> => {
+      for await (const _ of streamAdmin(node, "PUT /volumes/:name/data", timeoutMs, request));
+      usual = node;
+    };
+    const askAny = () => tryEachNode(cluster, { timeoutMs, ask, tryNext: TRANSIENT_CODES });
+    await (usual === null
+      ? askAny()
+      : ask(usual).catch((error) =>
+          error instanceof EngineError ? askAny() : Promise.reject(error),
+        ));
+    advance(data.length);
+    freeBuffer(data);
+    return position;
+  };
+  let reached = step.position ?? VOLUME_START;
+  let unsavedCount = 0;
+  try {
+    for await (reached of mapInOrder(readSavedVolume(blobs, saved, reached), WRITES_MAX, write))
+      if (++unsavedCount % SAVE_WRITES === 0) await step.save(reached);
+  } finally {
+    await step.save(reached);
+  }
+}

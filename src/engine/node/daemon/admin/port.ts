@@ -1,0 +1,393 @@
+/**
+ * The admin port of a node: connects the admin routes to the daemon's parts. The port opens before
+ * the store, so each part is looked up when a request needs it.
+ */
+
+import type { AdminCall, AdminHandlers, RoutesBelow } from "../../../admin/admin.ts";
+import { type AdminView, dispatchAdmin } from "../../../admin/admin.ts";
+import type { nodeStatus } from "../../../admin/answers.ts";
+import { digestLines } from "../../../admin/dumps.ts";
+import { type ReplicaOperator, replicaHandlers } from "../../../admin/operate.ts";
+import type { SentJson } from "../../../admin/shape.ts";
+import { serveChangedKeys } from "../../../admin/store-rows.ts";
+import { jsonLinesResponse } from "../../../admin/store-trees.ts";
+import { serveTrace } from "../../../admin/trace.ts";
+import { volumeHandlers } from "../../../admin/volumes.ts";
+import { toHex } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { taskOf, toPromise } from "../../../host/task.ts";
+import type { AdminAccess } from "../../../http/access.ts";
+import { ALIVE, type Health, healthAnswer } from "../../../http/health.ts";
+import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../../http/metrics.ts";
+import { type HttpAnswer, type HttpHandler, jsonAnswer } from "../../../http/types.ts";
+import { type CallReplica, handleKvRequest, KV_PATH } from "../../../kv/api/routes.ts";
+import { importStep } from "../../../kv/etcd/import-route.ts";
+import {
+  createToken,
+  listTokens,
+  revokeToken,
+  rotateToken,
+} from "../../../kv/etcd/token-routes.ts";
+import { parseKeySeed } from "../../../log/api/promote.ts";
+import { ScrubRoute } from "../../../log/api/scrub.ts";
+import type { NodeParts } from "../../../operations/deps.ts";
+import type { Finalizer } from "../../../operations/finalize.ts";
+import type { RecentCallers } from "../../../operations/join/callers.ts";
+import type { WaitReport } from "../../../operations/join/wait-report.ts";
+import type { LogKindWatch } from "../../../operations/log/kind-watch.ts";
+import {
+  commitSettings,
+  formatObstacle,
+  readMemberRoles,
+} from "../../../operations/members/settings.ts";
+import { Readiness } from "../../../operations/readiness.ts";
+import { metricsOf, type NodeView, statusOf } from "../../../operations/report.ts";
+import type { Reservations } from "../../../operations/reservations.ts";
+import type { Zones } from "../../../operations/zones.ts";
+import { allMembers, nonVotersOf } from "../../../paxos/cluster/cluster-map.ts";
+import type { LargeReads } from "../../../paxos/services/large-read.ts";
+import { changeIdentities, listIdentities } from "../../../s3/admin/identities.ts";
+import { createKey, listKeys, revokeKey, updateKey } from "../../../s3/admin/keys.ts";
+import { bucketNames, readUsage, setQuota } from "../../../s3/admin/usage.ts";
+import { commit } from "../../../s3/chunks/deps.ts";
+import type { LiveConfig } from "../../config/live-config.ts";
+import { hasLogKey } from "../../config/log-key.ts";
+import { portableConfig } from "../../config/portable.ts";
+import { accessRulesOf } from "../../config/security-config.ts";
+import { witnessPolicyBytes } from "../../config/witness-config.ts";
+import type { DamageRegistry } from "../../damage.ts";
+import type { DataDisks } from "../../data-disks/data-disks.ts";
+import { describeEvent } from "../../events/event.ts";
+import type { EventLog } from "../../events/event-log.ts";
+import type { MarkRecorder } from "../../events/marks.ts";
+import type { ClientPorts } from "../../http/client-ports.ts";
+import { fingerprintOf } from "../../http/fingerprint.ts";
+import { joinRoute } from "../../join/admission.ts";
+import { JOIN_PATH } from "../../join/exchange.ts";
+import type { EtcdHost } from "../../kv/host.ts";
+import type { Listener } from "../../link/listener.ts";
+import type { LogHost } from "../../log/log-host.ts";
+import type { ReceiptKeyFile } from "../../log/receipt-key-file.ts";
+import type { TermDriver } from "../../log/term-driver.ts";
+import { memoryLimit } from "../../os/memory-limit.ts";
+import { random } from "../../os/random.ts";
+import { overviewMetrics } from "../../overview/metrics.ts";
+import { findingsRoute, overviewRoute } from "../../overview/route.ts";
+import { answerPage, isPageRequest } from "../../page/files.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { S3Host } from "../../s3/host.ts";
+import type { Disk } from "../../store/disk.ts";
+import { mustBeClearable } from "../../store/recheck.ts";
+import { REAL_CLOCK } from "../../task-deps.ts";
+import type { Volumes } from "../../volume/volumes.ts";
+import { MemberProber } from "../member-reach.ts";
+import type { MemberWatch } from "../member-watch.ts";
+import { checkNextStart } from "../next-start.ts";
+import type { StateSampler } from "../sampler.ts";
+import type { Scrubs } from "../scrubs.ts";
+import type { DaemonOptions, ReadyLine } from "../start.ts";
+import { authorityHandlers } from "./authority-routes.ts";
+import { BackupRoutes } from "./backup-routes.ts";
+import { captureRoute } from "./capture-route.ts";
+import { compactRoute } from "./compact-route.ts";
+import { doctorRoute } from "./doctor-route.ts";
+import { settingsPartsOf } from "./member-routes.ts";
+import { unfinishedHandlers } from "./unfinished-routes.ts";
+
+/** What the admin port needs of the daemon. Null parts are not open yet. */
+export type AdminParts = {
+  readonly config: LiveConfig;
+  readonly s3: S3Host;
+  readonly clients: ClientPorts;
+  readonly boot: string;
+  readonly options: Pick<DaemonOptions, "merge" | "starting">;
+  readonly callers: RecentCallers | null;
+  readonly disk: Disk | null;
+  readonly dataDisks: DataDisks;
+  readonly log: LogHost | null;
+  readonly terms: TermDriver | null;
+  readonly receiptKeys: ReceiptKeyFile | null;
+  readonly replica: Replica | null;
+  readonly reads: LargeReads;
+  readonly volumes: Volumes | null;
+  readonly etcd: EtcdHost | null;
+  readonly finalizer: Finalizer | null;
+  readonly logKinds: LogKindWatch | null;
+  readonly zones: Zones | null;
+  readonly reservations: Reservations | null;
+  readonly members: MemberWatch;
+  readonly events: EventLog;
+  readonly sampler: StateSampler | null;
+  readonly scrubs: Scrubs | null;
+  readonly nodeParts: NodeParts | null;
+  readonly listener: Listener | null;
+  readonly marks: MarkRecorder;
+  readonly damage: DamageRegistry;
+  readonly ready: ReadyLine;
+  /** The reason why a first start is waiting for other nodes, or null if it is not waiting. */
+  readonly firstStart: WaitReport | null;
+  readonly isClosing: boolean;
+  health(): Health;
+  view(): NodeView;
+  drain(): Promise<void>;
+};
+
+type ProcessStatus = ReturnType<typeof statusOf> &
+  SentJson<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver" | "runsMerge">>;
+type NodeIdentity = { readonly id: string; readonly fingerprint: string };
+type TimedCall = Pick<AdminCall, "timeoutMs">;
+
+export function adminHandler(parts: AdminParts): HttpHandler {
+  const view = adminView(parts);
+  const join = joinRoute(parts);
+  return (request) => {
+    if (request.target.startsWith(KV_PATH))
+      return parts.clients.times.timed("kv", () => dispatchAdmin(request, view));
+    if (request.target === JOIN_PATH) return join(request);
+    return isPageRequest(request) ? answerPage(request) : dispatchAdmin(request, view);
+  };
+}
+
+export function adminView(parts: AdminParts): AdminView {
+  const { config, clients, s3 } = parts;
+  const scrubs = new ScrubRoute(parts.boot);
+  const backups = new BackupRoutes(parts);
+  const capture = captureRoute(config.node.dir);
+  const overview = overviewRoute(config.node, (request) => dispatchAdmin(request, view));
+  const findings = findingsRoute(config.node, (request) => dispatchAdmin(request, view));
+  const open = <Part>(part: Part | null, name = "store"): Part => {
+    if (part !== null && !parts.isClosing) return part;
+    throw new EngineError("NOT_READY", `the node's ${name} is not open`);
+  };
+  const askFor = ({ timeoutMs }: TimedCall): CallReplica => {
+    const { ask } = open(parts.replica);
+    return timeoutMs === undefined ? ask : (body) => ask(body, timeoutMs);
+  };
+  const keys = (
+    call: Pick<AdminCall, "request" | "caller"> & TimedCall,
+  ): HttpAnswer | Promise<HttpAnswer> => {
+    const access = { caller: call.caller, revisions: view.revisions };
+    return handleKvRequest(call.request, askFor(call), open(parts.replica).store, access);
+  };
+  const reach = new MemberProber(config.node);
+  const readiness = new Readiness({
+    ...REAL_CLOCK,
+    self: config.node.self.name,
+    isDown: (member) => s3.isDown(member),
+    hasRefilled: () => s3.openTable().hasRefilled,
+    replica: () => parts.replica,
+    health: () => parts.health(),
+    firstStart: () => parts.firstStart,
+    reach: () => taskOf(reach.find()),
+    callers: () => parts.callers,
+    volumes: () => taskOf(open(parts.volumes, "volume service").list()),
+  });
+  const own: Omit<AdminView, keyof AdminAccess> = {
+    cluster: toHex(config.node.clusterId),
+    health: () => parts.health(),
+    readiness: () => toPromise(readiness.check()),
+    status: () => ({
+      ...processStatus(parts),
+      ...clients.status(),
+      secret: s3.secret.status(),
+      backup: backups.status(),
+      disks: parts.dataDisks.status(),
+      isFinalized: parts.isClosing ? null : (parts.finalizer?.status() ?? null),
+      run: parts.boot,
+      knowsUnfinished: true,
+      reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
+      scrubAgesMs: parts.isClosing ? {} : (parts.scrubs?.agesMs() ?? {}),
+      timings: parts.sampler?.timings(),
+      fingerprint: fingerprintOf(config.node),
+    }),
+    revisions: () => open(parts.etcd).store,
+    handlers: {
+      "GET /kv/": keys,
+      "GET /kv/*": keys,
+      "PUT /kv/*": keys,
+      "DELETE /kv/*": keys,
+      "ANY /v3/*": ({ request }) => open(parts.etcd).forAdmin((etcd) => etcd.answerAdmin(request)),
+      "GET /tokens": ({ request }) =>
+        open(parts.etcd).forAdmin(({ store }) => listTokens(store, request)),
+      "POST /tokens": ({ body: { name, grants = [], certificate } }) =>
+        open(parts.etcd).forAdmin(({ store }) =>
+          createToken(store, name, grants, certificate ? null : random(32)),
+        ),
+      "POST /tokens/rotate": ({ body: { name, finish } }) =>
+        open(parts.etcd).forAdmin(({ store }) =>
+          rotateToken(store, name, finish ? null : random(32)),
+        ),
+      "POST /store/import": ({ body }) =>
+        open(parts.etcd).forAdmin(({ store }) => importStep(store, body.command)),
+      "POST /tokens/revoke": ({ body }) =>
+        open(parts.etcd).forAdmin(({ store }) => revokeToken(store, body.name)),
+      "GET /health": () => healthAnswer(view.health()),
+      "GET /livez": () => healthAnswer(ALIVE),
+      "GET /readyz": () => view.readiness().then(healthAnswer),
+      "GET /status": () => view.status(),
+      "GET /metrics": async () => {
+        const ofVolumes = (await parts.volumes?.metrics()) ?? [];
+        return metricsAnswer([
+          ...metricsOf(parts.view()),
+          ...processMetrics(parts),
+          ...ofVolumes,
+          ...s3.metrics(),
+          ...(parts.isClosing ? [] : (parts.etcd?.metrics() ?? [])),
+          ...clients.metrics(),
+          ...backups.metrics(),
+          ...(parts.isClosing ? [] : (parts.scrubs?.metrics() ?? [])),
+          ...parts.dataDisks.metrics(),
+          ...(parts.isClosing ? [] : (parts.sampler?.metrics() ?? [])),
+        ]);
+      },
+      "GET /events": () => ({
+        events: parts.events.recent().map((each) => ({ ...each, text: describeEvent(each) })),
+      }),
+      "GET /peers": async () => ({ unreached: await s3.unreached() }),
+      "GET /doctor": doctorRoute(
+        config.node,
+        s3,
+        async () => ({
+          start:
+            parts.options.starting &&
+            (await checkNextStart(config.node, parts.options.starting, clients)),
+          takeover: parts.isClosing ? undefined : await parts.terms?.takeover(),
+        }),
+        () => (parts.isClosing ? undefined : parts.logKinds?.status()),
+      ),
+      "GET /overview": ({ request }) => overview(request),
+      "GET /overview/findings": ({ request }) => findings(request),
+      "GET /overview/metrics": ({ request }) =>
+        overview(request).then(overviewMetrics).then(metricsAnswer),
+      "POST /capture": ({ body, request }) => capture(body, request.signal),
+      "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
+      "POST /disks/use": ({ body }) => toPromise(parts.dataDisks.accept(body.dir)),
+      "POST /drain/reserve": ({ body }) => toPromise(open(parts.reservations).reserve(body)),
+      "POST /drain/cancel": ({ body }) => toPromise(open(parts.reservations).cancel(body)),
+      "GET /finalize": () => toPromise(open(parts.finalizer).check()),
+      "POST /finalize": () => toPromise(open(parts.finalizer).finalize()),
+      "GET /members/config": async () => ({
+        config: await portableConfig(config.node),
+        witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
+      }),
+      "GET /members/roles": ({ query }) =>
+        toPromise(readMemberRoles(settingsPartsOf(parts), query.get("mayBeDown"))),
+      "POST /members/amend": ({ body }) => toPromise(commitSettings(settingsPartsOf(parts), body)),
+      "POST /members/zone": ({ body }) =>
+        toPromise(open(parts.zones).set(body.id, body.zone)).then(() => body),
+      "GET /sync/trace": ({ request }) => serveTrace(request, open(parts.replica).trace),
+      "GET /store/tree": ({ request }) => open(parts.replica).trees.answerTree(request),
+      "GET /store/digests": ({ request }) => open(parts.replica).trees.answerDigests(request),
+      "GET /store/rows": ({ request }) => open(parts.replica).trees.answerRows(request),
+      "GET /store/digest": () => jsonLinesResponse(digestLines(parts.reads)),
+      "GET /store/touched": ({ request }) => serveChangedKeys(request, open(parts.replica).store),
+      "POST /store/compact": compactRoute(parts),
+      "GET /log/scrub": ({ query }) => scrubs.result(query.get("ticket") ?? ""),
+      "POST /log/scrub": ({ body }) =>
+        jsonAnswer(202, { ticket: scrubs.start(open(parts.log, "log").scrubber, body.mode) }),
+      "POST /log/receipt-keys": async ({ body }) => ({
+        note: await open(parts.receiptKeys, "log").vouch(body.note),
+      }),
+      "POST /log/promote": ({ body: { epoch, backupquorum, key } }) =>
+        open(parts.terms, "log").promote({ epoch, backupquorum, key: parseKeySeed(key) }),
+      ...replicaHandlers((call) =>
+        operatorOf(parts, open(parts.replica), open(parts.disk), askFor(call)),
+      ),
+      ...volumeHandlers((call) => open(parts.volumes, "volume service").answer(call)),
+      ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }),
+      ...backups.handlers,
+      ...authorityHandlers(config.node, parts, () => open(parts.nodeParts)),
+      ...unfinishedHandlers(() => open(parts.nodeParts)),
+    },
+  };
+  const view: AdminView = Object.assign(accessRulesOf(config.node, config.node.listen.admin), own);
+  return view;
+}
+
+/** Builds the body of `/status`. The JSON keys keep their order, since scripts without a parser rely on it. */
+function processStatus(parts: AdminParts): ProcessStatus {
+  const { config, ready, listener } = parts;
+  const { admin, peer, log: logAddress, nbd, etcd, pid, dir } = ready;
+  const { id, cluster, version, members, log, paxos, sync, ...state } = statusOf(parts.view());
+  return {
+    id,
+    cluster,
+    version,
+    pid,
+    dir,
+    ...state,
+    addresses: { admin, peer, log: logAddress, nbd, etcd },
+    members,
+    log,
+    paxos,
+    sync,
+    canTakeOver: config.node.merge.failover === "auto" && hasLogKey(config.node),
+    links: listener?.stats() ?? null,
+    runsMerge: parts.options.merge,
+  };
+}
+
+const processMetrics = ({ marks, damage }: AdminParts): Metric[] => [
+  gauge(METRICS.memoryBytes, "Resident memory of the node's process.", process.memoryUsage.rss()),
+  gauge("cairn_memory_limit_bytes", "The most memory that the node may use.", memoryLimit().bytes),
+  ...damage.metrics(),
+  metric(
+    "counter",
+    "cairn_marks_total",
+    "How often each named trace event (mark) occurred.",
+    [...marks.counts].map(([mark, value]) => ({ labels: { mark }, value })),
+  ),
+];
+
+const s3Handlers = (
+  { admin, secret }: S3Host,
+  node: NodeIdentity,
+): AdminHandlers<RoutesBelow<"/s3/">> => ({
+  "GET /s3/status": () => admin.status(),
+  "GET /s3/access": async () => ({ ...(await admin.access()), node }),
+  "GET /s3/keys": () => toPromise(listKeys(admin)),
+  "POST /s3/keys": ({ body }) => toPromise(createKey(admin, body)),
+  "POST /s3/add-key": ({ body }) => toPromise(createKey(admin, body)),
+  "GET /s3/identities": () => toPromise(listIdentities(admin)),
+  "POST /s3/identities": ({ body }) => toPromise(changeIdentities(admin, body)),
+  "POST /s3/update-key": ({ body }) => toPromise(updateKey(admin, body)),
+  "POST /s3/revoke": ({ body }) => toPromise(revokeKey(admin, body.accessKey)),
+  "POST /s3/rotate-secret": ({ body }) => secret.rotate(admin.table, body.acceptsLoss === true),
+  "GET /s3/buckets": ({ query }) => toPromise(bucketNames(admin.table, query)),
+  "GET /s3/usage": ({ query }) => toPromise(readUsage(admin.table, query)),
+  "POST /s3/quota": ({ body }) => toPromise(setQuota(admin.table, body)),
+  "POST /s3/restart-audit": ({ body }) => toPromise(admin.restartAudit(body)),
+  "POST /s3/release-gc": () =>
+    toPromise(commit(admin.table.deps, { kind: "release-gc" })).then(() => ({ isGcHeld: false })),
+  "GET /s3/job": () => admin.jobStatus(),
+  "POST /s3/job": ({ body: { name, node, graceMs, isDryRun } }) =>
+    admin.startJob({ name, node, graceMs, isDryRun }),
+});
+
+function operatorOf(
+  parts: AdminParts,
+  replica: Replica,
+  disk: Disk,
+  ask: CallReplica,
+): ReplicaOperator {
+  const { config } = parts;
+  return {
+    ask,
+    force: () => mustBeClearable(disk, () => parts.isClosing).then(() => replica.force()),
+    takeKeys: async (reported, isDecided) => {
+      const changed = await parts.members.takeKeys(reported, isDecided);
+      return changed;
+    },
+    checkAdded: (member) => config.checkAdded(member),
+    checkRemoved: (id, mayLower) => {
+      const members = allMembers(replica.map()).map((member) => member.id);
+      return config.checkRemoved(id, members, mayLower);
+    },
+    checkMoved: async (member) => {
+      const obstacle = await toPromise(formatObstacle(settingsPartsOf(parts), member.id));
+      if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
+      await config.checkAdded(member);
+    },
+    nonVoters: () => nonVotersOf(replica.map()),
+  };
+}

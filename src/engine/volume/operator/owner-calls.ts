@@ -1,0 +1,130 @@
+/**
+ * How an operator's command finds a volume's map, and reaches Paxos or the volume's owner.
+ */
+import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { type Task, until } from "../../host/task.ts";
+import { type Answer, type AnswerOf, refusalError, type WireRequest } from "../../wire/messages.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { reasonOf } from "../calls.ts";
+import type { OwnerCommand } from "../commands.ts";
+import { cleanNodes } from "../map.ts";
+import type { VolumeNode } from "../node.ts";
+import type { PresenceByNode } from "../placement.ts";
+
+export const RETRY_MS = 50;
+export const OWNER_CALL_MS = 1_000;
+
+/** Sends a command to a volume's owner. Throws the owner's error, or VOLUME_SUSPENDED. */
+export function* commandOwner(
+  node: VolumeNode,
+  name: string,
+  command: OwnerCommand,
+  timeoutMs: number,
+): Task<object> {
+  const { host } = node;
+  const untilMs = host.monotonicMs() + timeoutMs;
+  for (;;) {
+    const map = node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name));
+    node.wake(map);
+    const reply = yield* tryOwnerCommand(
+      node,
+      map,
+      command,
+      Math.max(OWNER_CALL_MS, untilMs - host.monotonicMs()),
+    );
+    if (typeof reply !== "string") return reply;
+    if (host.monotonicMs() + OWNER_CALL_MS >= untilMs)
+      throw new EngineError("VOLUME_SUSPENDED", `${name}: ${reply}`);
+    yield* sleep(host, RETRY_MS, "command");
+    yield* until((done) => node.refresh(done));
+  }
+}
+
+/** Looks up a volume's map by name. Throws NOT_FOUND. */
+export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
+  yield* until((done) => node.refresh(done));
+  const maps = node.maps();
+  const found = maps.find((map) => map.name === name);
+  if (found !== undefined) return found;
+  // Only a quorum read can prove that the volume does not exist.
+  const listed = yield* callPaxos(
+    node,
+    { kind: "volume.list", local: false, stored: [] },
+    "volume.maps",
+    OWNER_CALL_MS,
+  );
+  const map = listed.maps.find((each) => each.name === name);
+  if (map !== undefined) return map;
+  const others =
+    maps.length === 0
+      ? "there are none"
+      : `there are ${maps
+          .slice(0, 16)
+          .map((each) => each.name)
+          .join(", ")}`;
+  throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}; ${others}`);
+}
+
+/** Sends a command to a volume's owner once. Returns the result, or a reason to retry. Throws other errors. */
+export function* tryOwnerCommand(
+  { calls }: VolumeNode,
+  map: VolumeMap,
+  command: OwnerCommand,
+  timeoutMs: number,
+): Task<object | string> {
+  const call = { kind: "volume.command", volume: map.id, json: JSON.stringify(command) } as const;
+  const reply = yield* calls.reply(map.owner as NodeId, call, timeoutMs);
+  if (reply.kind !== "volume.result") return noOwnerReason(map, reasonOf(reply));
+  const response = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // trusted: a member sent it
+  if (response.code === "VOLUME_SUSPENDED") return response.message ?? "";
+  if (response.value === undefined)
+    throw new EngineError(errorCodeOf(response.code ?? ""), response.message ?? "");
+  return response.value;
+}
+
+export const noOwnerReason = (map: VolumeMap, why: string): string =>
+  `it has no owner (${why}); a takeover needs a Paxos quorum and the clean mirrors (${cleanNodes(map).join(", ")})`;
+
+export function* callPaxos<Kind extends Answer["kind"]>(
+  { host }: VolumeNode,
+  request: WireRequest,
+  kind: Kind,
+  timeoutMs: number,
+): Task<AnswerOf<Kind>> {
+  const answer = yield* host.ask(request, timeoutMs);
+  if (answer.kind === kind) return answer as AnswerOf<Kind>;
+  if (answer.kind !== "refused")
+    throw new EngineError("FAILED", `unexpected answer ${answer.kind}`);
+  // A leader of an older release does not know the command.
+  if (answer.code === "USAGE")
+    throw new EngineError(
+      "UNAVAILABLE",
+      "the leader runs a release without volumes; upgrade every node first",
+    );
+  throw refusalError(answer);
+}
+
+/**
+ * Throws UNAVAILABLE unless these nodes are known to run this release. For a node that is down, an
+ * earlier report counts.
+ */
+export function checkUpgraded(
+  { releases }: Pick<VolumeNode, "releases">,
+  presences: PresenceByNode,
+  what: string,
+): void {
+  for (const [node, presence] of presences)
+    if (presence === "old" || (presence === "down" && !releases.wasCurrent(node)))
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${what} needs this release on ${node}, which ${presence === "old" ? "runs an older one" : "does not answer"}`,
+      );
+}
+
+/** Throws UNAVAILABLE unless every member runs a release that can read snapshot layers. */
+export function* checkLayerSupport(node: VolumeNode, what: string): Task {
+  if (node.maps().some(({ tree }) => tree !== undefined)) return;
+  checkUpgraded(node, yield* node.releases.survey(), what);
+}
