@@ -119,6 +119,24 @@ test("bytes after an unread body are never parsed as a request", async () => {
   expect(seen.calls).toEqual(["shutdown", "terminate"]);
 });
 
+test("after its last response a client may close first, and at the idle deadline it is not reset", async () => {
+  const { connection, seen, send } = open(() => plain("done"));
+  await send(head("GET /", "Connection: close"));
+  await send(head("GET /more"));
+  connection.checkDeadlines(performance.now() + HTTP_LIMITS.headersMs / 2);
+  expect([seen.text.split("done").length, seen.calls]).toEqual([2, ["shutdown"]]);
+  connection.checkDeadlines(performance.now() + HTTP_LIMITS.headersMs);
+  expect(seen.calls).toEqual(["shutdown", "end"]);
+});
+
+test("a client that has already closed its side is not waited for after its last response", async () => {
+  const { connection, seen } = open(() => plain("done"));
+  connection.take(Buffer.from(head("GET /", "Connection: close")));
+  connection.peerEnded();
+  await turns();
+  expect([seen.text.endsWith("done"), seen.calls]).toEqual([true, ["end"]]);
+});
+
 test("a half-closed client is disconnected if nothing is left to answer: when idle, within a body, or on a stream", async () => {
   const idle = open(() => plain("done"));
   idle.connection.peerEnded();

@@ -2,7 +2,7 @@
 
 import { afterEach, describe, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
-import { connect } from "node:net";
+import { connect, type Socket } from "node:net";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { bodyOf, type HttpHandler, textAnswer } from "../../src/engine/http/types.ts";
 import { gzipped } from "../../src/engine/node/http/gzip.ts";
@@ -641,6 +641,38 @@ describe("connection limits", () => {
     expect(said.text).not.toContain("secret");
     expect(log.mock.calls.join()).toContain("secret path /var/lib");
     log.mockRestore();
+  });
+});
+
+describe("the last response of a connection", () => {
+  const BYTES = 512 * 1_024;
+  /** Returns the length of the body that a client gets, which begins to read only after `meanwhile`. */
+  async function readLate(meanwhile: (socket: Socket) => Promise<unknown>): Promise<number> {
+    const asked = Promise.withResolvers();
+    const answer = () => {
+      asked.resolve();
+      return textAnswer(200, "text/plain", "x".repeat(BYTES));
+    };
+    const port = await serve(answer, { ...HTTP_LIMITS, headersMs: 60_000 });
+    const socket = connect(port, "127.0.0.1").on("error", () => {});
+    const closed = new Promise((resolve) => socket.on("close", resolve));
+    socket.pause().write("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    await asked.promise;
+    await Bun.sleep(50);
+    await meanwhile(socket);
+    let text = "";
+    socket.on("data", (chunk) => (text += chunk)).resume();
+    await closed;
+    return text.split("\r\n\r\n")[1]?.length ?? 0;
+  }
+
+  test("ends whole if its client sends more before it reads", async () => {
+    const sendMore = (socket: Socket) => new Promise((resolve) => socket.write("\r\n", resolve));
+    expect(await readLate(sendMore)).toBe(BYTES);
+  });
+
+  test("ends whole if the server closes meanwhile", async () => {
+    expect(await readLate(() => open.pop().close(2_000))).toBe(BYTES);
   });
 });
 

@@ -167,16 +167,15 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
       await eventually(server.held, (count) => count === 0);
     });
 
-    if (kind === "S3")
-      test("a client that keeps its side open after its last response loses its place", async () => {
-        await using server = await serve(1);
-        const socket = server.secure().on("error", () => {});
-        socket.allowHalfOpen = true;
-        socket.write(LAST_GET);
-        await new Promise((resolve) => socket.resume().on("end", resolve));
-        await eventually(server.held, (count) => count === 0);
-        socket.destroy();
-      });
+    test("a client that keeps its side open after its last response loses its place", async () => {
+      await using server = await serve(1);
+      const socket = server.secure().on("error", () => {});
+      socket.allowHalfOpen = true;
+      socket.write(LAST_GET);
+      await new Promise((resolve) => socket.resume().on("end", resolve));
+      await eventually(server.held, (count) => count === 0);
+      socket.destroy();
+    });
 
     test.each([
       [1, "stays open", GET],

@@ -64,7 +64,7 @@ export class HttpConnection {
   certificateName: string | null = null;
   private readonly socket: ClientSocket;
   private readonly host: ConnectionHost;
-  private phase: "open" | "lingers" | "over" = "open";
+  private phase: "open" | "lingers" | "awaitsClose" | "over" = "open";
   private inbox: Buffer = NOTHING;
   /** The length of the current request's head in `inbox`. An offset avoids slicing off a body that came with it. */
   private headBytes = 0;
@@ -162,6 +162,7 @@ export class HttpConnection {
     // A reset would discard the part of the last response that the kernel has yet to deliver.
     else if (this.phase === "open" && this.exchange === null && this.outbox.length === 0)
       this.hangUp();
+    else if (this.phase === "awaitsClose") this.hangUp();
     else {
       // The kernel signals writability only once much of its buffer is free, so poll to see a slow
       // reader's progress.
@@ -175,8 +176,9 @@ export class HttpConnection {
     this.over();
   }
 
-  /** The server is closing: ends any endless stream. */
+  /** The server is closing: ends any endless stream, and waits no longer for the client to close. */
   stop(): void {
+    if (this.phase === "awaitsClose") this.hangUp();
     this.exchange?.stopStream();
   }
 
@@ -353,13 +355,24 @@ export class HttpConnection {
     if (exchange === null) return;
     this.leave();
     if (exchange.isUnread) this.linger();
-    else if (exchange.isLast) this.hangUp();
+    else if (exchange.isLast) this.awaitClose();
     else {
       this.expect(this.host.limits.headersMs);
       this.read();
       if (this.inbox.length > 0) this.next();
       if (this.isHalfClosed && this.exchange === null) this.hangUp();
     }
+  }
+
+  /**
+   * Lets the client close first. The kernel resets a closed socket, and drops the end of the
+   * response, if more input arrives or the machine runs short of memory for sockets.
+   */
+  private awaitClose(): void {
+    if (this.isHalfClosed || this.host.isClosing) return void this.hangUp();
+    this.linger();
+    this.phase = "awaitsClose";
+    this.expect(this.host.limits.headersMs);
   }
 
   private hangUp(): void {
