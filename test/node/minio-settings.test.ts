@@ -5,6 +5,7 @@ import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { webhooksFromVariables } from "../../src/engine/node/config/webhook-config.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
+import { chosenDir } from "../../src/engine/node/join/minio-drive.ts";
 import { translateMinio } from "../../src/engine/node/join/minio-settings.ts";
 import { corsHeaders, OPEN_CORS } from "../../src/engine/s3/api/buckets/cors.ts";
 import { startedWith, type Variables } from "./started-with.ts";
@@ -148,12 +149,14 @@ test("empty folders are buckets, unless they are the node's own", async () => {
 
 test("a variable names the drive, unless the command line's already holds a node", async () => {
   await using bench = await UpBench.open();
-  const volumes = { MINIO_VOLUMES: ABSENT, MINIO_ENDPOINTS: "/third" };
+  const named = join(bench.folder, "named");
+  for (const dir of [named, bench.data]) mkdirSync(dir, { recursive: true });
+  const volumes = { MINIO_VOLUMES: named, MINIO_ENDPOINTS: "/third" };
   for (const drives of [[bench.data], []])
-    expect((await translated(volumes, {}, drives)).words).toContain(`--dir=${ABSENT}`);
-  expect((await translated({ ...volumes, MINIO_ARGS: "/first" })).words).toContain("--dir=/first");
+    expect((await translated(volumes, {}, drives)).words).toContain(`--dir=${named}`);
+  const first = await translated({ ...volumes, MINIO_ARGS: "/first" }, {}, []);
+  expect(first.words).toContain("--dir=/first");
   await expect(translated({}, {}, [])).rejects.toThrow("name a directory");
-  mkdirSync(bench.data, { recursive: true });
   writeFileSync(join(bench.data, "config.toml"), "");
   expect(await translated(volumes, {}, [bench.data])).toMatchObject({
     words: expect.arrayContaining([`--dir=${bench.data}`]),
@@ -165,6 +168,26 @@ test("a variable names the drive, unless the command line's already holds a node
   });
   const same = await translated({ MINIO_VOLUMES: `${bench.data}/` }, {}, [bench.data]);
   expect(same.warnings).toEqual([]);
+});
+
+const MOUNTED = "/dev/cairn-absent"; // /dev is a file system of its own on Linux and macOS
+test.each([
+  ["/cairn-absent", "/cairn-other", "/cairn-absent", "/cairn-other does not exist"],
+  ["/", "/cairn-absent", "/", "/cairn-absent does not exist"],
+  [MOUNTED, "/", MOUNTED, "/ is not on a mounted volume"],
+  ["/cairn-absent", "/", "/", "and not in /cairn-absent"],
+  ["/", MOUNTED, MOUNTED, "and not in /"],
+  [MOUNTED, `${MOUNTED}-2`, `${MOUNTED}-2`, `and not in ${MOUNTED}`],
+])("of %s and a variable's %s, the data goes to %s", (typed, named, dir, warning) => {
+  const warnings: string[] = [];
+  expect(chosenDir([typed], { MINIO_VOLUMES: named }, warnings)).toBe(dir);
+  expect(warnings).toEqual([expect.stringContaining(warning)]);
+});
+
+test("a node in a variable's directory is found, also beside an empty mounted volume", async () => {
+  await using bench = await UpBench.open();
+  writeFileSync(join(bench.folder, "config.toml"), "");
+  expect(chosenDir([MOUNTED], { MINIO_VOLUMES: bench.folder }, [])).toBe(bench.folder);
 });
 
 test("the variables of MinIO's image count only if their files exist", async () => {

@@ -22,7 +22,7 @@ export const serverCommand = command({
       name: "dir",
       many: true,
       optional: true,
-      description: "one directory, whose empty folders become buckets. MINIO_VOLUMES wins over it",
+      description: "one directory, whose empty folders become buckets. MINIO_VOLUMES may name it",
     },
   ],
   options: [

@@ -27,8 +27,8 @@ export const settingsMutants: readonly Mutant[] = [
     "false",
   ]),
   tested("server-drives-ignored", "node/minio-settings", "several drives", [
-    "drives.length !== 1",
-    "false",
+    "drives.length === 1",
+    "true",
   ]),
   tested("server-minio-data-ignored", "node/minio-settings", "several drives", [
     "refuse(foreign);",
@@ -47,8 +47,8 @@ export const settingsMutants: readonly Mutant[] = [
     "false",
   ]),
   tested("server-misses-restored-node", "node/minio-settings", "a restored node", [
-    "nodeDirIn(drive)",
-    "drive",
+    "return «nodeDirIn(drives[0])»",
+    "drives[0]",
   ]),
   tested("server-runs-unfinished-restore", "node/minio-settings", "a restored node", [
     "[CONFIG_FILE, CLUSTER_FILE, RESTORE_FOLDER].some(has)",
@@ -67,8 +67,8 @@ export const settingsMutants: readonly Mutant[] = [
     ";",
   ]),
   tested("server-leaves-its-node", "node/minio-settings", "a variable names the drive", [
-    "used === undefined || resolve(used) === resolve(dir)",
-    "true",
+    "preparationOf(given) === PREPARED.holdsNode",
+    "false",
   ]),
   tested("server-live-too-early", "s3/gate", "from the first time", [
     'check === "live" && «!this.isStarting»',

@@ -13,11 +13,11 @@ import { isBucketName } from "../../s3/api/request.ts";
 import { credentialsIn } from "../../s3/identity/credentials.ts";
 import { CONFIG_FILE } from "../config/config.ts";
 import { WEBHOOK_VARIABLES, webhooksFromVariables } from "../config/webhook-config.ts";
-import { CLUSTER_FILE, FIXED_PORTS, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
+import { FIXED_PORTS } from "../directory/cluster-folder.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { KEY_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { anyAddress, NODE_PORT_NAMES, parseListenHost, portOf } from "./listen.ts";
-import { DEFAULT_NODE_NAME } from "./single.ts";
+import { chosenDir } from "./minio-drive.ts";
 import { minioDataWarning } from "./start.ts";
 
 type Variables = Readonly<Record<string, string | undefined>>;
@@ -131,34 +131,6 @@ const withoutAbsentFiles = (env: Variables): Variables =>
       ([name, file = ""]) => file !== IMAGE_FILES[name] || existsSync(secretPathOf(file)),
     ),
   );
-
-/** Chooses the node's directory. As in MinIO, a variable wins over the command line, unless a node already lives there. */
-function chosenDir(typed: readonly string[], env: Variables, warnings: string[]): string {
-  const name = ["MINIO_ARGS", "MINIO_VOLUMES", "MINIO_ENDPOINTS"].find((each) => env[each]);
-  if (name === undefined && typed.length === 0)
-    throw new EngineError("USAGE", "name a directory, on the command line or in MINIO_VOLUMES");
-  const drives = name === undefined ? typed : (env[name]?.match(/\S+/g) ?? []);
-  const [drive = ""] = drives;
-  const used = typed.map(nodeDirIn).find((each) => existsSync(join(each, CONFIG_FILE)));
-  const isOverruled = used !== undefined && name !== undefined && typed.length === 1;
-  if (!isOverruled && (drives.length !== 1 || /^$|\{.*\.\..*\}|^https?:/.test(drive)))
-    refuse(
-      `expected one drive${name ? ` in ${name}` : ""}, got "${drives.join(" ")}": for several, see docs/deployment.md`,
-    );
-  const dir = nodeDirIn(drive);
-  if (used === undefined || resolve(used) === resolve(dir)) return dir;
-  warnings.push(`${name} has no effect, since ${used} already holds a node`);
-  return used;
-}
-
-/** Returns the node's directory on a MinIO-style drive: the drive, or the subfolder that a restore created. */
-function nodeDirIn(drive: string): string {
-  const has = (name: string): boolean => existsSync(join(drive, name));
-  const isTaken = [CONFIG_FILE, CLUSTER_FILE, RESTORE_FOLDER].some(has);
-  return !isTaken && has(join(DEFAULT_NODE_NAME, CONFIG_FILE))
-    ? join(drive, DEFAULT_NODE_NAME)
-    : drive;
-}
 
 function mustAskNoProtection(name: string, value: string): void {
   if (name === "MINIO_API_ROOT_ACCESS" && !ON.test(value))
