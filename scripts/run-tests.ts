@@ -24,8 +24,11 @@ import { costText, recordedTimes, recordTimes } from "./tests/times.ts";
 /** Two on one core too, because tests wait half of the time. */
 const WORKER_COUNT = Math.max(2, availableParallelism());
 const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
-/** These campaign files keep two cores busy. Beside another file, nodes would take each other for silent. */
-const RUNS_ALONE = /^test\/(limits\/\w+|faults\/zones|node\/retire)\.campaign\./;
+/**
+ * These campaign files keep two cores busy. Beside another file, nodes would take each other for silent. The nodes in
+ * containers share one cgroup, and so get the share of a single program.
+ */
+const RUNS_ALONE = /^test\/(limits\/\w+|faults\/(zones|containers)|node\/retire)\.campaign\./;
 /** At the lowest priority, a job would hardly move beside other busy programs. */
 const LOW_PRIORITY = ["nice", "-n", "10"];
 /** These lie below the ports of outgoing connections. */
