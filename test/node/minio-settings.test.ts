@@ -5,7 +5,6 @@ import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { webhooksFromVariables } from "../../src/engine/node/config/webhook-config.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { chosenDir } from "../../src/engine/node/join/minio-drive.ts";
 import { translateMinio } from "../../src/engine/node/join/minio-settings.ts";
 import { corsHeaders, OPEN_CORS } from "../../src/engine/s3/api/buckets/cors.ts";
 import { startedWith, type Variables } from "./started-with.ts";
@@ -79,7 +78,6 @@ test("a variable that asks for protection, or has a wrong value, is refused by n
     MINIO_SCHEME: "https",
     MINIO_STORAGE_CLASS_STANDARD: "EC:2",
     MINIO_VOLUMES: "/disk{1...4}",
-    MINIO_ARGS: "/a /b /c /d",
     MINIO_CONFIG_ENV_FILE: "/etc/minio.env",
     MINIO_ROOT_PASSWORD: "short",
     MINIO_BROWSER: "perhaps",
@@ -147,47 +145,55 @@ test("empty folders are buckets, unless they are the node's own", async () => {
   await expect(folders()).rejects.toThrow("the node needs the name");
 });
 
-test("a variable names the drive, unless the command line's already holds a node", async () => {
-  await using bench = await UpBench.open();
-  const named = join(bench.folder, "named");
-  for (const dir of [named, bench.data]) mkdirSync(dir, { recursive: true });
-  const volumes = { MINIO_VOLUMES: named, MINIO_ENDPOINTS: "/third" };
-  for (const drives of [[bench.data], []])
-    expect((await translated(volumes, {}, drives)).words).toContain(`--dir=${named}`);
-  const first = await translated({ ...volumes, MINIO_ARGS: "/first" }, {}, []);
-  expect(first.words).toContain("--dir=/first");
+const PREFER = { "prefer-minio-volumes": true };
+
+test.each(["MINIO_ARGS", "MINIO_VOLUMES", "MINIO_ENDPOINTS"])(
+  "the command line's drive wins over %s, unless an option says otherwise",
+  async (name) => {
+    await using bench = await UpBench.open();
+    const variable = { [name]: bench.folder };
+    expect(await translated(variable)).toMatchObject({
+      words: expect.arrayContaining([`--dir=${ABSENT}`]),
+      warnings: [expect.stringContaining(`${name} has no effect without --prefer-minio-volumes`)],
+    });
+    const followed = { words: expect.arrayContaining([`--dir=${bench.folder}`]), warnings: [] };
+    expect(await translated(variable, PREFER)).toMatchObject(followed);
+    expect(await translated(variable, {}, [])).toMatchObject(followed);
+    expect(await translated(variable, {}, [`${bench.folder}/.`])).toMatchObject({ warnings: [] });
+    await expect(translated(variable, {}, ["/a", "/b"])).rejects.toThrow("expected one drive");
+  },
+);
+
+test("the first variable for the drive counts, and something must name one", async () => {
+  const two = { MINIO_VOLUMES: "/second", MINIO_ENDPOINTS: "/third" };
+  expect((await translated(two, {}, [])).words).toContain("--dir=/second");
+  expect((await translated({ ...two, MINIO_ARGS: "/first" }, {}, [])).words).toContain(
+    "--dir=/first",
+  );
   await expect(translated({}, {}, [])).rejects.toThrow("name a directory");
-  writeFileSync(join(bench.data, "config.toml"), "");
-  expect(await translated(volumes, {}, [bench.data])).toMatchObject({
-    words: expect.arrayContaining([`--dir=${bench.data}`]),
-    warnings: [`MINIO_VOLUMES has no effect, since ${bench.data} already holds a node`],
-  });
-  expect(await translated({ MINIO_ARGS: "/a /b /c /d" }, {}, [bench.data])).toMatchObject({
-    words: expect.arrayContaining([`--dir=${bench.data}`]),
-    warnings: [`MINIO_ARGS has no effect, since ${bench.data} already holds a node`],
-  });
-  const same = await translated({ MINIO_VOLUMES: `${bench.data}/` }, {}, [bench.data]);
-  expect(same.warnings).toEqual([]);
 });
 
-const MOUNTED = "/dev/cairn-absent"; // /dev is a file system of its own on Linux and macOS
-test.each([
-  ["/cairn-absent", "/cairn-other", "/cairn-absent", "/cairn-other does not exist"],
-  ["/", "/cairn-absent", "/", "/cairn-absent does not exist"],
-  [MOUNTED, "/", MOUNTED, "/ is not on a mounted volume"],
-  ["/cairn-absent", "/", "/", "and not in /cairn-absent"],
-  ["/", MOUNTED, MOUNTED, "and not in /"],
-  [MOUNTED, `${MOUNTED}-2`, `${MOUNTED}-2`, `and not in ${MOUNTED}`],
-])("of %s and a variable's %s, the data goes to %s", (typed, named, dir, warning) => {
-  const warnings: string[] = [];
-  expect(chosenDir([typed], { MINIO_VOLUMES: named }, warnings)).toBe(dir);
-  expect(warnings).toEqual([expect.stringContaining(warning)]);
-});
+test.each(["MINIO_ARGS", "MINIO_ENDPOINTS"])(
+  "several drives in %s are refused only where that variable counts",
+  async (name) => {
+    const several = { [name]: "/a /b /c /d" };
+    expect(await translated(several)).toMatchObject({
+      words: expect.arrayContaining([`--dir=${ABSENT}`]),
+      warnings: [expect.stringContaining(name)],
+    });
+    await expect(translated(several, PREFER)).rejects.toThrow(`one drive in ${name}`);
+    await expect(translated(several, {}, [])).rejects.toThrow(`one drive in ${name}`);
+  },
+);
 
-test("a node in a variable's directory is found, also beside an empty mounted volume", async () => {
+test("a node is never left for a variable's directory", async () => {
   await using bench = await UpBench.open();
   writeFileSync(join(bench.folder, "config.toml"), "");
-  expect(chosenDir([MOUNTED], { MINIO_VOLUMES: bench.folder }, [])).toBe(bench.folder);
+  for (const options of [{}, PREFER])
+    expect(await translated({ MINIO_VOLUMES: ABSENT }, options, [bench.folder])).toMatchObject({
+      words: expect.arrayContaining([`--dir=${bench.folder}`]),
+      warnings: [`MINIO_VOLUMES has no effect, since ${bench.folder} already holds a node`],
+    });
 });
 
 test("the variables of MinIO's image count only if their files exist", async () => {

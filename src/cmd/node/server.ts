@@ -22,7 +22,8 @@ export const serverCommand = command({
       name: "dir",
       many: true,
       optional: true,
-      description: "one directory, whose empty folders become buckets. MINIO_VOLUMES may name it",
+      description:
+        "one directory, whose empty folders become buckets. The default is MINIO_VOLUMES",
     },
   ],
   options: [
@@ -38,6 +39,12 @@ export const serverCommand = command({
       type: "string",
       value: "DIR",
       description: "MinIO's folder, in which a certificate is refused",
+    },
+    {
+      name: "prefer-minio-volumes",
+      type: "flag",
+      hasVariable: true,
+      description: "let MINIO_VOLUMES win over a directory that holds no node, as in MinIO",
     },
     ...autoTlsOptions,
     { name: "quiet", type: "flag", description: "log only warnings and errors" },

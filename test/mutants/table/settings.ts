@@ -66,9 +66,13 @@ export const settingsMutants: readonly Mutant[] = [
     "yield* applyKey(admin, { accessKey, secretKey }, () => {});",
     ";",
   ]),
-  tested("server-leaves-its-node", "node/minio-settings", "a variable names the drive", [
-    "preparationOf(given) === PREPARED.holdsNode",
+  tested("server-leaves-its-node", "node/minio-settings", "a node is never left", [
+    "existsSync(join(given, CONFIG_FILE))",
     "false",
+  ]),
+  tested("server-prefers-variable-unasked", "node/minio-settings", "drive wins over", [
+    "if («prefersVariable»)",
+    "true",
   ]),
   tested("server-live-too-early", "s3/gate", "from the first time", [
     'check === "live" && «!this.isStarting»',

@@ -1,11 +1,11 @@
 /**
  * Chooses the directory of `cairn server`, which the command line and MinIO's variables may both
- * name (docs/reference/server.md). MinIO follows the variable, and Cairn 0.6.0 followed the command
- * line. Either may therefore be a leftover that leads outside a container's volume.
+ * name (docs/reference/server.md). MinIO follows the variable. Cairn follows the command line unless
+ * it is asked not to, because services that run it may carry a variable that leads outside their volume.
  */
 
-import { existsSync, statSync } from "node:fs";
-import { dirname, join, resolve } from "node:path";
+import { existsSync } from "node:fs";
+import { join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { CONFIG_FILE } from "../config/config.ts";
 import { CLUSTER_FILE, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
@@ -13,13 +13,12 @@ import { DEFAULT_NODE_NAME } from "./single.ts";
 
 /** The first of these that is set counts. */
 const DRIVE_VARIABLES = ["MINIO_ARGS", "MINIO_VOLUMES", "MINIO_ENDPOINTS"];
-/** How far a directory has been prepared to keep a node's data. */
-const PREPARED = { absent: 0, exists: 1, mounted: 2, holdsNode: 3 } as const;
 
 /** Returns the node's directory, and warns of one that is passed over. Throws USAGE or BAD_OPTION. */
 export function chosenDir(
   typed: readonly string[],
   env: Readonly<Record<string, string | undefined>>,
+  prefersVariable: boolean,
   warnings: string[],
 ): string {
   const name = DRIVE_VARIABLES.find((each) => env[each]);
@@ -27,20 +26,17 @@ export function chosenDir(
     throw new EngineError("USAGE", "name a directory, on the command line or in MINIO_VOLUMES");
   if (name === undefined) return onlyDirOf(typed, "");
   const drives = env[name]?.match(/\S+/g) ?? [];
-  const given = isOneDrive(typed) ? nodeDirIn(typed[0]) : null;
-  if (given === null) return onlyDirOf(drives, ` in ${name}`);
+  if (typed.length === 0) return onlyDirOf(drives, ` in ${name}`);
+  const given = onlyDirOf(typed, "");
   if (isOneDrive(drives) && resolve(nodeDirIn(drives[0])) === resolve(given)) return given;
-  if (preparationOf(given) === PREPARED.holdsNode) {
+  if (existsSync(join(given, CONFIG_FILE))) {
     warnings.push(`${name} has no effect, since ${given} already holds a node`);
     return given;
   }
-  const named = onlyDirOf(drives, ` in ${name}`);
-  if (preparationOf(named) >= Math.max(preparationOf(given), PREPARED.exists)) {
-    warnings.push(`the data is stored in ${named}, which ${name} names, and not in ${given}`);
-    return named;
-  }
-  const reason = existsSync(named) ? "is not on a mounted volume" : "does not exist";
-  warnings.push(`${name} has no effect, since ${named} ${reason}: the data is stored in ${given}`);
+  if (prefersVariable) return onlyDirOf(drives, ` in ${name}`);
+  warnings.push(
+    `${name} has no effect without --prefer-minio-volumes: the data is stored in ${given}, which must be on your volume`,
+  );
   return given;
 }
 
@@ -54,14 +50,6 @@ function onlyDirOf(drives: readonly string[], where: string): string {
     "BAD_OPTION",
     `expected one drive${where}, got "${drives.join(" ")}": for several, see docs/deployment.md`,
   );
-}
-
-function preparationOf(dir: string): number {
-  if (existsSync(join(dir, CONFIG_FILE))) return PREPARED.holdsNode;
-  let nearest = resolve(dir);
-  while (!existsSync(nearest)) nearest = dirname(nearest);
-  if (statSync(nearest).dev !== statSync("/").dev) return PREPARED.mounted;
-  return existsSync(dir) ? PREPARED.exists : PREPARED.absent;
 }
 
 /** Returns the node's directory on a MinIO-style drive: the drive, or the subfolder that a restore created. */

@@ -22,6 +22,7 @@ import { minioDataWarning } from "./start.ts";
 
 type Variables = Readonly<Record<string, string | undefined>>;
 type Options = Record<"address" | "console-address" | "certs-dir", string | undefined>;
+type Flags = Readonly<Record<"quiet" | "prefer-minio-volumes", boolean>>;
 export type MinioTranslation = {
   readonly words: readonly string[];
   readonly hasNoConsole: boolean;
@@ -43,7 +44,7 @@ const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
   [/^MINIO_(IDENTITY|POLICY_(PLUGIN|OPA)|IAM_(OPA|JWKS))_/, "access control by another service"],
   [/^MINIO_AUDIT_/, "an audit log in another service"],
   [/^MINIO_WORM=/, "a lock on every object"],
-  [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9])/, "several drives"],
+  [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9]|VOLUMES=.*(\.\.\.|\S \S))/, "several drives"],
   [/^MINIO_CONFIG(_ENV_FILE)?=/, "the settings in a file of MinIO's"],
 ];
 const SECRETS_FOLDER = "/run/secrets";
@@ -69,12 +70,12 @@ function refuse(why: string): never {
 /** Translates a MinIO command line and environment into Cairn's options. Throws BAD_OPTION. */
 export async function translateMinio(
   drives: readonly string[],
-  options: Options & TlsOptions & { readonly quiet: boolean },
+  options: Options & TlsOptions & Flags,
   variables: Variables,
 ): Promise<MinioTranslation> {
   const env = withoutAbsentFiles(variables);
   const warnings: string[] = [];
-  const dir = chosenDir(drives, env, warnings);
+  const dir = chosenDir(drives, env, options["prefer-minio-volumes"], warnings);
   const foreign = minioDataWarning(dir);
   if (foreign !== null) refuse(foreign);
   const names = Object.keys(env).filter((name) => name.startsWith("MINIO_") && env[name]);
