@@ -18,7 +18,7 @@ import {
   LONG_MS,
   list,
   live,
-  mount,
+  mountMended,
   newDisk,
   openCluster,
   release,
@@ -63,7 +63,7 @@ drill(
       async () => {
         await tool("umount", disk(broken));
         await becomes(broken, "missing");
-        await mount(disk(broken));
+        await mountMended(disk(broken));
         await becomes(broken, "ok");
       },
       broken,

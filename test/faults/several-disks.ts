@@ -1,6 +1,14 @@
 /** Three real nodes under the load of all four services. The node c has the disks `one` and `two`. */
 import { expect } from "bun:test";
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import type { DiskOverview } from "../../src/engine/health/overview.ts";
 import { withValues } from "../../src/engine/node/config/checked-edit.ts";
@@ -18,7 +26,7 @@ let load: ServiceLoad;
 export const diskOf = (cluster: Cluster, name: string): string => join(cluster.bench.folder, name);
 export const disk = (name: string): string => diskOf(live, name);
 
-export const mount = (dir: string) => tool("mount", "-o", "loop", `${dir}.image`, dir);
+const mount = (dir: string) => tool("mount", "-o", "loop", `${dir}.image`, dir);
 
 export async function newDisk(dir: string): Promise<void> {
   mkdirSync(dir, { recursive: true });
@@ -41,6 +49,16 @@ export const breakDisk = (dir: string) =>
     "import fcntl, os, struct, sys; fcntl.ioctl(os.open(sys.argv[1], 0), 0x8004587D, struct.pack('I', 2))",
     dir,
   );
+
+/**
+ * Mounts a broken disk again, from a copy of its image. A mount namespace that another test has made meanwhile keeps
+ * the broken file system alive, and the kernel would hand that one out again for the same image file.
+ */
+export async function mountMended(dir: string): Promise<void> {
+  await tool("cp", "--sparse=always", `${dir}.image`, `${dir}.copy`);
+  renameSync(`${dir}.copy`, `${dir}.image`);
+  await mount(dir);
+}
 
 export function list(...names: string[]): void {
   const path = live.path("c", "config.toml");
