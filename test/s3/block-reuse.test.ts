@@ -48,7 +48,13 @@ function storeAndPath() {
 }
 
 async function write(mover: ChunkMover, id: string, pieces: readonly Buffer[]): Promise<void> {
-  const writer = mover.openWriter({ id, targets: ["a"], ackCount: 1, requiredTarget: null });
+  const writer = mover.openWriter({
+    id,
+    targets: ["a"],
+    standbys: [],
+    ackCount: 1,
+    requiredTarget: null,
+  });
   for (const piece of pieces) await toPromise(writer.write(piece));
   await toPromise(writer.finish());
 }

@@ -8,7 +8,12 @@ import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 test("a write opens no second chunk", async () => {
   const id = chunkIdOf(1, 1);
   const sessions = { open: () => immediateTask(() => id) };
-  const placement = { targets: () => ["n1"], ackCount: 1, vitalAmong: () => null };
+  const placement = {
+    targets: () => ["n1"],
+    standbys: () => [],
+    ackCount: 1,
+    vitalAmong: () => null,
+  };
   const write = new PendingWrite({ sessions, placement } as never);
   expect((await toPromise(write.open())).id).toBe(id);
   expect(() => write.open().next()).toThrow("a write opens one chunk");

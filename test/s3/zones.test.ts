@@ -160,7 +160,7 @@ test("a write that misses the other zone is refused while a store answers there,
       sim.wait(puts);
       return new Set(puts.map((each) => outcomeText(each)?.slice(0, 3)));
     };
-    expect(statuses()).toEqual(new Set(["200", "503"]));
+    expect(statuses()).toEqual(new Set(lost.length === 1 ? ["200", "503"] : ["200"]));
     expect(holders().every((each) => each.includes("e"))).toBe(lost.length === 1);
     expect(statuses()).toEqual(new Set(["200"]));
   }

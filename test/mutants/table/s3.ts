@@ -15,7 +15,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.block-reused-before-its-answers",
     test: ["s3/block-reuse", "keep their own bytes"],
-    edits: [["if (live.length < this.ackCount) arrived?.();", "this.spare.release(block); $&"]],
+    edits: [["if (neededCount === 0) arrived?.();", "this.spare.release(block); $&"]],
   },
   {
     name: "table.shared-buffer-freed",

@@ -10,6 +10,7 @@ const caughtIn =
   });
 
 const stores = caughtIn("s3/slow-stores");
+const standbys = caughtIn("s3/standbys");
 const mirror = caughtIn("volume/slow-mirror");
 const owner = caughtIn("volume/slow-owner");
 const thin = caughtIn("volume/thin-links");
@@ -62,6 +63,17 @@ export const slowDataMutants: readonly Mutant[] = [
   stores("uploads-end-together", "one after the other", ["other.ticket <= ticket", "true"]),
   stores("backlog-grows", "has a backlog", ["this.isSkipped(target)", "false"]),
   stores("needed-store-skipped", "has a backlog", ["!other.pace.hasFailed", "true"]),
+  standbys("no-standby", "still counts as down", ["placement.standbys(id, targets)", "[]"]),
+  standbys("slow-store-no-standby", "dropped as slow", [
+    "this.standbys.addSlow(target.node);",
+    ";",
+  ]),
+  standbys("refused-standby-counted", "is not counted", ["return «!isRefused»;", "true"]),
+  standbys("silent-standby-chosen", "no standby answers", [
+    "s3/chunks/transfer/standbys",
+    'if (answer.kind !== "chunk.ack") continue;',
+    ";",
+  ]),
   mirror("mirror-paces-writes", "stays stale under load", [
     "peer.pacingMs >= PACING_MS_MAX",
     "false",

@@ -45,6 +45,7 @@ export class PendingWrite {
     return {
       id,
       targets,
+      standbys: placement.standbys(id, targets),
       ackCount: placement.ackCount,
       requiredTarget: placement.vitalAmong(targets),
     };

@@ -24,6 +24,9 @@ import type { S3Deps } from "./deps.ts";
 /** Durable copies before a PUT is committed, in a cluster with at least that many members. */
 const ACK_COUNT = 2;
 
+/** The most nodes that a write tries besides its targets. Each that is silent costs it a timeout. */
+const STANDBY_COUNT = 2;
+
 /** A write whose copies lie in one zone waits this long to learn whether another zone answers. */
 const ELSEWHERE_MS = 2_000;
 
@@ -181,6 +184,12 @@ export class Placement {
     const [elsewhere] = this.upElsewhere(up, order);
     if (elsewhere !== undefined) return [...up.slice(0, this.copyCount - 1), elsewhere];
     return up.length >= this.ackCount ? up : best;
+  }
+
+  /** Picks the nodes that may replace a target that fails. One that counts as down may be back by then. */
+  standbys(id: ChunkId, targets: readonly NodeId[]): NodeId[] {
+    if (targets.length === this.staying().length) return [];
+    return this.order(id, targets).slice(0, STANDBY_COUNT);
   }
 
   /** Returns the only target in a second zone, without which all copies would share one zone; or null. */

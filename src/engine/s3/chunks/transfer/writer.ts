@@ -1,7 +1,7 @@
 /**
  * Streams one chunk from a gateway to its chunk stores. Blocks go to all targets at once, within a
  * window. The last block seals the chunk, and its acknowledgement means that the copy is durable.
- * A store that fails or falls behind is dropped; the write fails when too few are left.
+ * A store that fails or falls behind is dropped. If too few are left, a standby gets a copy at the end.
  */
 
 import { EngineError } from "../../../base/errors.ts";
@@ -20,6 +20,7 @@ import {
   type TransferContext,
 } from "../deps.ts";
 import type { BlockPool } from "./block-pool.ts";
+import { Standbys } from "./standbys.ts";
 import type { StoreSpeed } from "./store-paces.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
@@ -39,6 +40,8 @@ const NO_BUFFER = new Uint8Array(0);
 export type NewChunk = {
   readonly id: ChunkId;
   readonly targets: readonly NodeId[];
+  /** The nodes that may replace a target that fails, the best first. */
+  readonly standbys: readonly NodeId[];
   readonly ackCount: number;
   /** The only target in a second zone. It is dropped if it fails, but not for being slow. */
   readonly requiredTarget: NodeId | null;
@@ -62,6 +65,7 @@ export class ChunkWriter {
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
   private readonly window: TransferWindow;
   private readonly targets: readonly Target[];
+  private readonly standbys: Standbys;
   private readonly uploads: TransferQueue;
   /** This upload's place in `uploads`, or null while it has met no congested link. */
   private ticket: number | null = null;
@@ -76,11 +80,8 @@ export class ChunkWriter {
   private laggedMs = 0;
   private changed = new Future<void>(); // resolves at the next answer of a store
 
-  constructor(
-    { deps, router, paces, uploads, spare }: TransferContext,
-    chunk: NewChunk,
-    window: TransferWindow,
-  ) {
+  constructor(context: TransferContext, chunk: NewChunk, window: TransferWindow) {
+    const { deps, router, paces, uploads, spare } = context;
     this.id = chunk.id;
     this.deps = deps;
     this.startedMs = deps.monotonicMs();
@@ -90,6 +91,7 @@ export class ChunkWriter {
     this.window = window;
     this.uploads = uploads;
     this.spare = spare;
+    this.standbys = new Standbys(context, chunk.standbys);
     this.targets = chunk.targets.map((node) => ({
       node,
       pace: paces.of(node),
@@ -128,8 +130,14 @@ export class ChunkWriter {
       if (laggedMs <= BRIEF_LAG_MS + LAG_SHARE * this.neededMs()) pace.keptUp();
       else pace.wasLate(this.startedMs, this.deps.monotonicMs());
     const holders = this.live().map(({ node }) => node);
+    const chunk = { id: this.id, size: this.size };
+    if (holders.length < this.ackCount) {
+      const standby = yield* this.standbys.copy(chunk, holders, this.window.blockCount);
+      if (standby === null) throw this.failure();
+      holders.push(standby);
+    }
     invariant(holders.length >= this.ackCount, "a finished chunk has enough durable copies");
-    return { id: this.id, size: this.size, holders };
+    return { ...chunk, holders };
   }
 
   abandon(): void {
@@ -173,7 +181,7 @@ export class ChunkWriter {
     );
   }
 
-  /** Sends the next block. `arrived` is called once enough stores have replied, or at once if too few are left. */
+  /** Sends the next block. `arrived` is called once enough stores have replied, or at once if none is left. */
   private send(isLast: boolean, arrived?: () => void): void {
     const { id } = this;
     const index = this.index++;
@@ -182,7 +190,8 @@ export class ChunkWriter {
     this.heldBytes = 0;
     const live = this.live();
     const sentMs = this.deps.monotonicMs();
-    if (live.length < this.ackCount) arrived?.();
+    const neededCount = Math.min(this.ackCount, live.length);
+    if (neededCount === 0) arrived?.();
     let unanswered = live.length;
     for (const target of live) {
       target.pending++;
@@ -193,7 +202,7 @@ export class ChunkWriter {
         target.pace.hasFailed = answer.kind === "refused";
         if (target.failure !== null) target.pace.droppedCount--;
         if (--unanswered === 0) this.spare.release(block);
-        if (live.length - unanswered === this.ackCount) {
+        if (live.length - unanswered === neededCount) {
           this.window.arrived(sentMs);
           arrived?.();
         }
@@ -219,6 +228,7 @@ export class ChunkWriter {
     target.pace.wasLate(this.startedMs, deps.monotonicMs());
     this.router.failed(target.node, true);
     this.drop(target, "TIMEOUT");
+    this.standbys.addSlow(target.node);
   }
 
   /** Waits until every remaining store has at most `count` unacknowledged blocks, or room in `window`. */
@@ -230,7 +240,11 @@ export class ChunkWriter {
       // The window grows with the acks that come meanwhile.
       if (window !== undefined) limit = Math.max(limit, window.blockCount - 1);
       const live = this.live();
-      if (live.length < ackCount) throw this.failure();
+      if (live.length === 0) throw this.failure();
+      if (live.length < ackCount && !this.standbys.isChosen) {
+        if (yield* this.standbys.choose()) continue;
+        throw this.failure();
+      }
       const behind = live.filter(({ pending }) => pending > limit);
       if (behind.length === 0) return;
       this.changed = new Future();

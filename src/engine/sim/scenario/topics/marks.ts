@@ -310,6 +310,7 @@ export const MARKS: Readonly<Record<string, string>> = {
   "table.repaired": "A node has replaced its missing or damaged copy of a chunk.",
   "table.serves-again": "A node opens the S3 port that it had closed as the leader.",
   "table.slow-store": "A gateway goes on writing a chunk without a node that lags.",
+  "table.standby": "A gateway copies a new chunk to another node, because only one stored it.",
   "table.work-postponed": "Some background work of S3 cannot be done now, and will be tried again.",
 
   "volume.activated":
