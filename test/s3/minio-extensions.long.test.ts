@@ -217,3 +217,20 @@ test("public ACLs are in force and the first is logged, unless a variable turns 
   expect((await unsigned("GET", "/k", { host: "site.s3.test" })).status).toBe(200);
   expect((await unsigned("GET", "/site/k", { host: "minio.s3.test" })).status).toBe(200);
 });
+
+test("on Kubernetes, a bucket named minio is created and served at its host name", async () => {
+  const ask = (method: string, path: string, body = "") => {
+    const raw = signRaw("http://minio.s3.test", ROOT, { method, path, body });
+    const headers = { ...raw.headers, host: raw.host };
+    return sendRaw({ ...raw, headers, host: new URL(url()).host });
+  };
+  await live.signal("a", "SIGTERM");
+  await serve("MINIO_DOMAIN=s3.test", "KUBERNETES_SERVICE_HOST=x");
+  expect((await ask("GET", "/")).text).toContain("ListAllMyBucketsResult");
+  expect((await ask("HEAD", "/")).status).toBe(404);
+  expect((await ask("GET", "/?location")).text).toContain("NoSuchBucket");
+  expect((await ask("PUT", "/")).status).toBe(200);
+  expect((await ask("PUT", "/folder/k", "text")).status).toBe(200);
+  expect((await send("GET", "/minio/folder/k")).text).toEndWith("\r\n\r\ntext");
+  expect((await ask("GET", "/")).text).toContain("<Key>folder/k</Key>");
+});

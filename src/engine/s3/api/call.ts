@@ -41,7 +41,7 @@ export type MinioMode = {
   readonly region: string;
   /** The origins that are allowed without CORS rules. */
   readonly origins: readonly string[];
-  /** The host below the domain that names no bucket, but the service on Kubernetes. */
+  /** The host name of the service on Kubernetes. It lies below the domain. */
   readonly serviceHost: string | null;
   readonly ignoresAcls: boolean;
   onPublicAcl?(bucket: string, acl: string): void;

@@ -31,6 +31,7 @@ import { healthCheckIn } from "./minio.ts";
 import { adminErrorResponse, adminRouteOf } from "./minio-admin/routes.ts";
 import {
   headerValue,
+  hostNameOf,
   LaneNeeded,
   parseS3Count,
   parseTarget,
@@ -98,9 +99,9 @@ export class S3Gateway {
     let isListing = false;
     let refusal = errorResponse;
     try {
-      const target = parseTarget(request, this.options.domain, this.options.minio?.serviceHost);
       const starting = this.isStarting ? this.options.table() : null;
       if (starting !== null) await this.waitWhile(starting, () => this.openServices() === null);
+      const target = parseTarget(request, this.isForService(request) ? null : this.options.domain);
       const check = healthCheckIn(request, target);
       if (check !== null) {
         operation = "Health";
@@ -178,6 +179,20 @@ export class S3Gateway {
   /** Whether requests wait for the node's first readiness. MinIO setups start clients as soon as the port opens. */
   private get isStarting(): boolean {
     return this.options.minio !== undefined && this.election === "never-open";
+  }
+
+  /**
+   * Whether the host name is that of MinIO's service on Kubernetes, which takes path-style requests. It
+   * names a bucket instead if that bucket exists, or if the request creates it or asks whether it exists.
+   */
+  private isForService(request: S3Request): boolean {
+    const host = this.options.minio?.serviceHost ?? null;
+    if (host === null || hostNameOf(request) !== host) return false;
+    const { path, query } = parseTarget(request, null);
+    const isForBucket = ["PUT", "HEAD"].includes(request.method) || query.has("location");
+    if (path === "/" && isForBucket) return false;
+    const name = host.slice(0, host.indexOf("."));
+    return (this.options.table()?.deps.read((rows) => findBucket(rows, name)) ?? null) === null;
   }
 
   private healthResponse(check: "live" | "ready"): S3Response {

@@ -109,22 +109,19 @@ export function parseQuery(text: string): Map<string, string> {
   return query;
 }
 
-/**
- * Parses a request's bucket, key and query. A host name below `domain` names the bucket (virtual-host
- * style), unless it is `serviceHost`.
- */
-export function parseTarget(
-  { target, headers }: S3Request,
-  domain: string | null,
-  serviceHost: string | null = null,
-): RequestTarget {
+export const hostNameOf = ({ headers }: S3Request): string =>
+  (headers.get("host") ?? "").toLowerCase().replace(/:\d+$/, "");
+
+/** Parses a request's bucket, key and query. A host name below `domain` names the bucket (virtual-host style). */
+export function parseTarget(request: S3Request, domain: string | null): RequestTarget {
+  const { target } = request;
   if (!target.startsWith("/")) throw new S3Error("InvalidURI");
   const mark = target.indexOf("?");
   const path = mark < 0 ? target : target.slice(0, mark);
   const query = parseQuery(mark < 0 ? "" : target.slice(mark + 1));
   if (domain !== null) {
-    const host = (headers.get("host") ?? "").toLowerCase().replace(/:\d+$/, "");
-    if (host.endsWith(`.${domain}`) && host !== serviceHost) {
+    const host = hostNameOf(request);
+    if (host.endsWith(`.${domain}`)) {
       const bucket = host.slice(0, -domain.length - 1);
       return { path, query, bucket, key: checkKey(uriDecode(path.slice(1))) };
     }
