@@ -126,7 +126,9 @@ test("a slow store gets no blocks while it has a backlog, unless it is needed", 
   expect(msOf(clients.put(A, "k", 70_000))).toBeLessThan(25);
   world.diskFaults(C).flushMs = 0;
   world.crashNode(B);
+  // The first write learns that b has failed, and needs c as a standby. The next one streams to c.
   const first = clients.put(A, "k", 70_000);
-  msUntil(world, () => first.outcome !== null);
-  msOf(clients.put(A, "k", 70_000));
+  msUntil(world, () => markCount(world, "table.standby") === 1);
+  msOf(first, clients.put(A, "k", 70_000));
+  expect(markCount(world, "table.standby")).toBe(1);
 });
