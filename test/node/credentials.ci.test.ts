@@ -43,6 +43,9 @@ function edit(cluster: Cluster, id: string, change: (text: string) => string): v
 const TRACE = "GET /sync/trace HTTP/1.1\r\nhost: localhost\r\n\r\n";
 const HEALTH = "GET /health HTTP/1.1\r\nhost: localhost\r\n\r\n";
 const OPEN_DISK = Buffer.from("IHAVEOPT\0\0\0\x01\0\0\0\x04disk", "latin1");
+/** NBD's request for the first 512 bytes, and the start of a reply without an error. */
+const READ_SECTOR = Buffer.from(`25609513${"0".repeat(40)}00000200`, "hex");
+const READ_SUCCEEDED = "6744669800000000";
 
 const hasTools = ["openssl", "curl", "nbdinfo"].every((tool) => Bun.which(tool) !== null);
 
@@ -181,45 +184,75 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
     expect(doctor.stdout).toMatch(/could not start again.*it is not for 127.0.0.1/);
   });
 
-  test("the connections of a removed authority end on every port, and the others stay", async () => {
-    const file = (name: string): Buffer => readFileSync(`${cluster.bench.data}/${name}`);
-    await sh(`cp ca.crt first.crt; cat other.crt >> ca.crt`);
-    const open = async (port: string, who: string): Promise<Socket> => {
-      const socket = connect(Number(at(port).split(":")[1]), "127.0.0.1");
-      if (port === "nbd") {
-        await once(socket, "data");
-        socket.write(Buffer.from("00000003" + "49484156454f5054" + "00000005" + "00000000", "hex"));
-        await once(socket, "data");
-      }
-      const identity = { cert: file(`${who}.crt`), key: file(`${who}.key`) };
-      const secure = connectTls({
-        socket,
-        host: "127.0.0.1",
-        ca: file("first.crt"),
-        ...identity,
-        allowPartialTrustChain: true,
-      });
-      secure.on("error", () => {});
-      secure.write(port === "nbd" ? OPEN_DISK : port === "admin" ? TRACE : HEALTH);
-      await Promise.race([once(secure, "data"), once(secure, "close")]).catch(() => {});
-      return secure.resume();
-    };
-    const ports = ["admin", "s3", "nbd"];
-    const openAll = (who: string) => Promise.all(ports.map((port) => open(port, who)));
-    const areOpen = (sockets: Socket[]): boolean[] => sockets.map((each) => !each.destroyed);
+  const file = (name: string): Buffer => readFileSync(`${cluster.bench.data}/${name}`);
+  const open = async (port: string, who: string): Promise<Socket> => {
+    const socket = connect(Number(at(port).split(":")[1]), "127.0.0.1");
+    if (port === "nbd") {
+      await once(socket, "data");
+      socket.write(Buffer.from("00000003" + "49484156454f5054" + "00000005" + "00000000", "hex"));
+      await once(socket, "data");
+    }
+    const identity = { cert: file(`${who}.crt`), key: file(`${who}.key`) };
+    const secure = connectTls({
+      socket,
+      host: "127.0.0.1",
+      ca: file("first.crt"),
+      ...identity,
+      allowPartialTrustChain: true,
+    });
+    secure.on("error", () => {});
+    secure.write(port === "nbd" ? OPEN_DISK : port === "admin" ? TRACE : HEALTH);
+    await Promise.race([once(secure, "data"), once(secure, "close")]).catch(() => {});
+    return secure.resume();
+  };
+  const ports = ["admin", "s3", "nbd"];
+  const openAll = (who: string) => Promise.all(ports.map((port) => open(port, who)));
+  const areOpen = (sockets: Socket[]): boolean[] => sockets.map((each) => !each.destroyed);
+
+  /** Trusts a second authority, connects a client of each to three ports, and removes it again. */
+  async function removeAuthorityInUse(): Promise<{ foreign: Socket[]; staying: Socket[] }> {
+    await sh("cp ca.crt first.crt; cat other.crt >> ca.crt");
     const foreign = await eventually(
       () => openAll("foreign"),
       (sockets) => areOpen(sockets).every(Boolean),
     );
     const staying = await openAll("user");
     await sh("cp first.crt ca.crt");
+    return { foreign, staying };
+  }
+
+  test("a removed authority opens no new connection, and its open ones are still served", async () => {
+    const before = cluster.output("a").length;
+    const { foreign, staying } = await removeAuthorityInUse();
+    await eventually(
+      () => cluster.output("a").slice(before),
+      (text) => text.includes("client authority removed, but its open connections stay"),
+    );
+    await eventually(
+      () => openAll("foreign"),
+      (sockets) => !areOpen(sockets).includes(true),
+    );
+    expect(areOpen(foreign)).toEqual([true, true, true]);
+    const disk = foreign[2] as Socket;
+    disk.write(READ_SECTOR);
+    const [reply] = await once(disk, "data");
+    expect(reply.subarray(0, 8).toString("hex")).toBe(READ_SUCCEEDED);
+    for (const each of [...foreign, ...staying]) each.destroy();
+  }, 60_000);
+
+  test("with clientCaEndsConnections, the connections of a removed authority end on every port, and the others stay", async () => {
+    edit(cluster, "a", (text) => `${text}clientCaEndsConnections = true\n`);
+    await cluster.stop("a");
+    cluster.launch("a");
+    expect(await sh("cairn kv put k v --timeout 60s")).toMatchObject({ status: 0 });
+    const { foreign, staying } = await removeAuthorityInUse();
     await eventually(
       () => areOpen(foreign),
       (states) => !states.includes(true),
     );
     expect(areOpen(staying)).toEqual([true, true, true]);
     for (const each of staying) each.destroy();
-  }, 60_000);
+  }, 120_000);
 });
 
 test("a certificate that is not valid yet, or that tls.ca did not sign, has a fault", () => {

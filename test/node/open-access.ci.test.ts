@@ -53,7 +53,7 @@ test.skipIf(Bun.which("openssl") === null)(
     const text = (name: string): string => readFileSync(`${folder.path}/${name}`, "utf8");
     const pairOf = (name: string) => ({ cert: text(`${name}.crt`), key: text(`${name}.key`) });
     const pem = { ...pairOf("kept"), requestCert: true };
-    trustClients({ authorities: [text("kept.crt"), text("gone.crt")], hasShrunk: false });
+    trustClients({ authorities: [text("kept.crt"), text("gone.crt")], endsUntrusted: false });
     const entrance = { ...ACCEPT_ALL, certificate: () => ({ pem }) as never };
     const limits = { ...HTTP_LIMITS, headersMs: 60_000 };
     const server = await listenHttp(AT, () => textAnswer(200, "text/plain", ""), limits, entrance);
@@ -65,7 +65,7 @@ test.skipIf(Bun.which("openssl") === null)(
       connectTls({ ...AT, port: server.port, ...pairOf(name), rejectUnauthorized: false });
     const [staying, leaving] = [open("staying"), open("leaving").on("error", () => {})];
     await Promise.all([ask(staying), ask(leaving)]);
-    trustClients({ authorities: [text("kept.crt")], hasShrunk: true });
+    trustClients({ authorities: [text("kept.crt")], endsUntrusted: true });
     await eventually(() => leaving.destroyed, Boolean, 10_000);
     expect(String(await ask(staying))).toStartWith("HTTP/1.1 200");
     staying.destroy();

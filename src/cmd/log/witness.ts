@@ -21,6 +21,7 @@ const NO_AUTHORITIES = {
   clientCa: null,
   clientCaPorts: [],
   clientCertAuth: false,
+  clientCaEndsConnections: false,
 };
 
 const text = <const Name extends string>(name: Name, value: string, description: string) =>

@@ -174,7 +174,8 @@ function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judg
 
 const AUTO_TLS_KEYS = ["auto", "names", "lifetimeMs"];
 const OWN_TLS_KEYS = ["cert", "key", "ca"];
-const CLIENT_TLS_KEYS = ["clientCa", "clientCaPorts", "clientCertAuth", "clientCert", "clientKey"];
+const CLIENT_CA_KEYS = ["clientCa", "clientCaPorts", "clientCertAuth", "clientCaEndsConnections"];
+const CLIENT_TLS_KEYS = [...CLIENT_CA_KEYS, "clientCert", "clientKey"];
 
 const removalOf = (keys: readonly string[]): TomlTable =>
   Object.fromEntries(keys.map((key) => [key, undefined]));
@@ -214,7 +215,7 @@ function changesOf(typed: Options, judgement: Judgement): Change[] {
     ["tls", value("tls-cert", resolve, "cert", "clientCert", "clientKey")],
     ["tls", value("tls-key", resolve, "key")],
     ["tls", value("tls-ca", resolve, "ca")],
-    ["tls", value("tls-client-ca", resolve, "clientCa", "clientCaPorts", "clientCertAuth")],
+    ["tls", value("tls-client-ca", resolve, ...CLIENT_CA_KEYS)],
   ];
 }
 

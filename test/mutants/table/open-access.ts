@@ -19,7 +19,11 @@ export const openAccessMutants: readonly Mutant[] = [
     ["kv/etcd/api", "a removed admin token"],
     ["opened.caller?.grants !== null", "true"],
   ),
-  byTest("connection-outlives-authority", [PARTS, "a removed authority"], ["!hasShrunk", "true"]),
+  byTest(
+    "connection-outlives-authority",
+    [PARTS, "a removed authority"],
+    ["!endsUntrusted", "true"],
+  ),
   byTest(
     "upload-outlives-key",
     [PARTS, "only while its key exists"],

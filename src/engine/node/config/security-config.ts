@@ -62,6 +62,8 @@ export type TlsFiles = {
   readonly clientCaPorts: readonly ClientPort[];
   /** Whether any verified client certificate has full access to the etcd port, without a token. */
   readonly clientCertAuth: boolean;
+  /** Whether removing an authority from `clientCa` ends the connections that its clients have open. */
+  readonly clientCaEndsConnections: boolean;
 };
 
 const tokenForm = {
@@ -214,6 +216,7 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
   const clientCa = pathOf("clientCa");
   const ports = section.maybe("clientCaPorts", listSchema(choiceSchema(...CLIENT_PORTS)));
   const clientCertAuth = section.maybe("clientCertAuth", flagSchema) ?? false;
+  const clientCaEndsConnections = section.maybe("clientCaEndsConnections", flagSchema) ?? false;
   section.end();
   if (clientCertAuth && (clientCa === null || ports?.includes("etcd") === false))
     section.refuse("clientCertAuth", "needs tls.clientCa for the etcd port");
@@ -228,7 +231,8 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
     return section.refuse(cert === null ? "cert" : "key", "is missing: TLS needs cert and key");
   const client = { clientCert: clientCert ?? cert, clientKey: clientKey ?? key };
   const clientCaPorts = clientCa === null ? [] : (ports ?? CLIENT_PORTS);
-  return { auto, cert, key, ca, ...client, clientCa, clientCaPorts, clientCertAuth };
+  const trust = { clientCa, clientCaPorts, clientCertAuth, clientCaEndsConnections };
+  return { auto, cert, key, ca, ...client, ...trust };
 }
 
 /** The URL of an HTTP port of any member. A cluster uses TLS on all nodes or on none. */

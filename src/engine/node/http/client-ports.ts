@@ -207,7 +207,13 @@ export class ClientPorts {
     const [before, authorities] = [old?.clientAuthorities, next.clientAuthorities];
     if (before !== undefined && authorities !== undefined) {
       const hasShrunk = before.some((each) => !authorities.includes(each));
-      for (const listener of this.trustListeners) listener({ authorities, hasShrunk });
+      // Ending an NBD session fails a disk that is in use, so the operator has to ask for it.
+      const endsUntrusted = hasShrunk && tls.clientCaEndsConnections;
+      for (const listener of this.trustListeners) listener({ authorities, endsUntrusted });
+      if (hasShrunk && !endsUntrusted)
+        this.events.warn("client authority removed, but its open connections stay", {
+          hint: "restart the node to end them; tls.clientCaEndsConnections ends them at each removal",
+        });
     }
     useClusterAccess(this.node, { isWatched: true });
     // Cache the client certificate now, before its files can be replaced with an invalid one.

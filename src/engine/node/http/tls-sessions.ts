@@ -1,6 +1,6 @@
 /**
- * Starts TLS on the connections of every client port, and ends those whose client certificate has lost
- * its authority (docs/reference/access.md). Each thread has its own connections.
+ * Starts TLS on the connections of every client port, and can end those whose client certificate has
+ * lost its authority (docs/reference/access.md). Each thread has its own connections.
  */
 import { X509Certificate } from "node:crypto";
 import { type Certificate, isSigned } from "./certificate.ts";
@@ -43,12 +43,16 @@ export function startTls<Data, Binary extends Bun.BinaryType>(
 }
 
 /** The authorities of clients' certificates after a reload, each as PEM text. */
-export type ClientTrust = { readonly authorities: readonly string[]; readonly hasShrunk: boolean };
+export type ClientTrust = {
+  readonly authorities: readonly string[];
+  /** Whether to end the open connections that none of the authorities vouches for. */
+  readonly endsUntrusted: boolean;
+};
 
-/** Takes up new authorities. If one has gone, it ends the connections that no other one vouches for. */
-export function trustClients({ authorities, hasShrunk }: ClientTrust): void {
+/** Checks new connections against these authorities, and the open ones too if `endsUntrusted` is set. */
+export function trustClients({ authorities, endsUntrusted }: ClientTrust): void {
   currentCa = authorities.join("");
-  if (!hasShrunk) return;
+  if (!endsUntrusted) return;
   const trusted = authorities.map((text) => new X509Certificate(text));
   for (const session of [...sessions]) {
     const [leaf, ...rest] = chainOf(session);

@@ -37,6 +37,7 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "clientCa",
     "clientCaPorts",
     "clientCertAuth",
+    "clientCaEndsConnections",
     "clientCert",
     "clientKey",
   ],
