@@ -22,7 +22,7 @@ export const openAccessMutants: readonly Mutant[] = [
   byTest(
     "connection-outlives-authority",
     [PARTS, "a removed authority"],
-    ["!endsUntrusted", "true"],
+    ["if («!endsUntrusted»)", "true"],
   ),
   byTest(
     "upload-outlives-key",

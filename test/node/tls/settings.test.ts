@@ -31,6 +31,19 @@ test("the two ways to a certificate replace each other, and off ends both", asyn
   expect(await node.tlsAfter(["--tls=off"])).toEqual({});
 });
 
+test.each([
+  ["--tls-client-ca=", { cert: "/tls.crt", key: "/tls.key" }],
+  ["--tls=off", {}],
+])("%s also removes clientCaEndsConnections", async (word, rest) => {
+  await using node = await prepared();
+  await node.tlsAfter([...OWN, "--tls-client-ca=/clients.crt"]);
+  const config = join(node.dir, "config.toml");
+  const text = readFileSync(config, "utf8");
+  writeFileSync(config, text.replace("[tls]\n", "[tls]\nclientCaEndsConnections = true\n"));
+  expect(await node.tlsAfter([])).toMatchObject({ clientCaEndsConnections: true });
+  expect(await node.tlsAfter([word])).toEqual(rest);
+});
+
 test("an empty variable does not turn TLS off, and an empty option does", async () => {
   await using node = await prepared();
   await node.tlsAfter([], { CAIRN_TLS: "auto" });
