@@ -73,13 +73,12 @@ describe("every command", () => {
     });
 });
 
-test("the manual has at most 25,000 words, and 57,000 together with the reference", () => {
+test("the manual has at most 28,000 words", () => {
   const countWords = (folder: string): number =>
     pages
       .filter(({ path }) => dirname(path) === folder && !generated.has(path))
       .flatMap(({ text }) => text.split(/\s+/)).length;
-  expect(countWords("docs")).toBeLessThanOrEqual(25_000);
-  expect(countWords("docs") + countWords("docs/reference")).toBeLessThanOrEqual(57_000);
+  expect(countWords("docs")).toBeLessThanOrEqual(28_000);
 });
 
 test("each release has at most 6 kB of the changelog", () => {
