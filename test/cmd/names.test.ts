@@ -118,6 +118,11 @@ test.each([
   ["kv get k -w json", "kv get k --json"],
   ["kv --json show k", "kv get --json k"],
   ["kv put --key a --value b", "kv put a b"],
+  ["kv put a --value=true", "kv put a true"],
+  ["kv put a --value=false", "kv put a false"],
+  ["kv put --key=true b", "kv put true b"],
+  ["kv ls app/ --prefix=true", "kv list app/"],
+  ["s3 import http://old --bucket=true", "s3 import http://old true"],
   ["member ls", "node list"],
   ["volume rm -f db", "volume delete --yes db"],
   ["s3 sync -P a s3://b", "s3 sync a s3://b"],
@@ -127,6 +132,11 @@ test.each([
 ])("`cairn %s` works as `cairn %s`", (line, meaning) => {
   expect(parse(line)).toMatchObject({ words: meaning.split(" ") });
 });
+
+test.each(["kv put a --value", "kv put a --value --json", "s3 import http://old --bucket"])(
+  "`cairn %s` names an argument without giving it, and is refused",
+  (line) => expect(() => parse(line)).toThrow("has no option"),
+);
 
 test.each([
   ["restore", "backup restore"],

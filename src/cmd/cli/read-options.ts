@@ -72,7 +72,9 @@ function readOrRespell(words: CommandWords, spec: CommandSpec): OptionReading | 
   const given: GivenOption[] = [];
   const positionals: Positional[] = [];
   let withSeparator: CommandWords | null = null;
-  for (const token of tokensOf(words, declared)) {
+  const tokens = tokensOf(words, declared);
+  const argumentCount = tokens.filter(({ kind }) => kind === "positional").length;
+  for (const token of tokens) {
     const { index } = token;
     if (token.kind === "positional") {
       positionals.push({ value: token.value, index });
@@ -85,7 +87,7 @@ function readOrRespell(words: CommandWords, spec: CommandSpec): OptionReading | 
       [name, ...spellings].includes(token.name),
     );
     if (option === undefined) {
-      const unknown = { spec, words, index, argumentsBefore: positionals.length };
+      const unknown = { spec, words, index, argumentsBefore: positionals.length, argumentCount };
       // An option behind the user's program is the program's, whatever it means to other tools.
       const same = withSeparator === null ? respelled(unknown) : null;
       if (same !== null) return same;

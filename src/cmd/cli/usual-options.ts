@@ -66,6 +66,8 @@ export type UnknownOption = {
   readonly index: number;
   /** How many arguments stand before it. */
   readonly argumentsBefore: number;
+  /** How many arguments the whole line has. */
+  readonly argumentCount: number;
 };
 
 type Parts = { readonly name: string; readonly inline: string | undefined };
@@ -100,7 +102,7 @@ function mainNameOf(typed: string, spec: CommandSpec): string | null {
 
 /** The words with the option in Cairn's spelling, or null if Cairn has none with the same meaning. */
 export function respelled(unknown: UnknownOption): CommandWords | null {
-  const { spec, words, index, argumentsBefore } = unknown;
+  const { spec, words, index, argumentsBefore, argumentCount } = unknown;
   const word = words[index] ?? "";
   const { name, inline } = partsOf(word);
   const replaced = (...others: string[]): CommandWords => words.toSpliced(index, 1, ...others);
@@ -120,8 +122,12 @@ export function respelled(unknown: UnknownOption): CommandWords | null {
   // An argument may have its name before it, as in `--name db`. With one argument, also after it.
   const position = spec.args.findIndex((arg) => arg.name === name);
   if (position === argumentsBefore || (position === 0 && spec.args.length === 1)) {
-    if (inline === undefined || inline === "true") return replaced();
-    return inline === "false" || inline.startsWith("-") ? null : replaced(inline);
+    // etcdctl's `--prefix` is a flag, which Go's programs also write with `=true` or `=false`.
+    if (name === "prefix" && inline === "false") return null;
+    if (name === "prefix" && (inline ?? "true") === "true") return replaced();
+    // A name without its value must not leave the argument to its default, such as stdin.
+    if (inline === undefined) return argumentCount > position ? replaced() : null;
+    return inline.startsWith("-") ? null : replaced(inline);
   }
   if (word.startsWith("--") || name.length < 2) return null;
   const [letter = "", ...letters] = name;
