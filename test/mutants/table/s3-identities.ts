@@ -15,6 +15,16 @@ const NO_MORE = "a derived key has no more than its parent";
 const EXPIRE = "expire by the voters";
 
 export const identityMutants: readonly Mutant[] = [
+  adminApi("parents-secret-set", "sets its parent's secret", [
+    "if («name === admin.holder» && name !==",
+    "false",
+  ]),
+  adminApi("inline-policy-escaped", "gets no key of its parent", [
+    "if («own.inline !== null» ||",
+    "false",
+  ]),
+  adminApi("expiry-escaped", "gets no key of its parent", ["own.expiresMs !== null", "false"]),
+  adminApi("sibling-taken-over", "gets no key of its parent", ["if («takesOver» ||", "false"]),
   rights("disabled-parent-works", ENDS, ["parent === null || «user?.isDisabled»", "false"]),
   rights("disabled-account-works", ENDS, [
     "if («row?.identity?.isDisabled === true») return null",

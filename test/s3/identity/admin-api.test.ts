@@ -99,6 +99,50 @@ test("a user may change its own secret, but neither another's nor its policies",
   expect(await bench.code(alice)).toBe("SignatureDoesNotMatch");
 });
 
+test("no derived key sets its parent's secret, though it may set another user's", async () => {
+  const bench = new Bench();
+  const enrol = { Effect: "Allow", Action: "admin:CreateUser" };
+  const chief = await bench.user("chief", enrol);
+  const derived = [
+    await bench.account("narrow", "chief", { policy: policy(enrol) }),
+    await bench.account("wide", "chief"),
+    await bench.assume(chief),
+  ];
+  for (const keys of derived) {
+    const body = sealed(keys.secretKey, { secretKey: "a-new-secret", status: "enabled" });
+    const set = (name: string) =>
+      bench.code(keys, `PUT ${API}/add-user?accessKey=${name}`, { body });
+    expect([await set("chief"), await set("newcomer")]).toEqual(["AccessDenied", "ok"]);
+  }
+});
+
+test("a key with an inline policy or an expiry gets no key of its parent without them", async () => {
+  const bench = new Bench();
+  const manage = { Effect: "Allow", Action: "admin:*ServiceAccount" };
+  const chief = await bench.user("chief", manage);
+  await bench.user("other");
+  const wide = await bench.account("wide", "chief");
+  const narrow = await bench.account("narrow", "chief", { policy: policy(manage) });
+  const brief = await bench.account("brief", "chief", { expires: "2999-01-01" });
+  const add = (keys, fields) =>
+    bench.code(keys, `PUT ${API}/add-service-account`, { body: sealed(keys.secretKey, fields) });
+  const update = (keys, name: string, fields) =>
+    bench.code(keys, `POST ${API}/update-service-account?accessKey=${name}`, {
+      body: sealed(keys.secretKey, fields),
+    });
+  for (const keys of [narrow, brief, await bench.assume(chief, policy(manage))]) {
+    expect([
+      await add(keys, {}),
+      await update(keys, "wide", { newSecretKey: "a-new-secret" }),
+      await update(keys, "narrow", { newPolicy: {} }),
+      await update(keys, "brief", { newExpiration: "1970-01-01T00:00:00Z" }),
+    ]).toEqual(Array(4).fill("AccessDenied"));
+    expect(await add(keys, { targetUser: "other" })).toBe("ok");
+  }
+  expect(await update(narrow, "narrow", { newSecretKey: "a-new-secret" })).toBe("ok");
+  expect([await add(wide, {}), await add(await bench.assume(chief), {})]).toEqual(["ok", "ok"]);
+});
+
 test("a bucket named minio keeps its objects, and swallows no command of mc", async () => {
   const bench = new Bench();
   await bench.code(bench.root, "PUT /minio");

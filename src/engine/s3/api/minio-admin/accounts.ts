@@ -57,6 +57,7 @@ async function addAccount(admin: AdminCall): Promise<object> {
   const fields = await admin.sealedFields();
   const parent = fields.text("targetUser") ?? admin.holder;
   admin.require("admin:CreateServiceAccount", parent);
+  admin.refuseEscape(parent);
   const generated = makeCredentials(admin.call.services.random(KEY_RANDOM_BYTES));
   const accessKey = fields.text("accessKey") ?? generated.accessKey;
   const secretKey = fields.text("secretKey") ?? generated.secretKey;
@@ -77,15 +78,18 @@ async function addAccount(admin: AdminCall): Promise<object> {
 async function updateAccount(admin: AdminCall): Promise<void> {
   admin.require("admin:UpdateServiceAccount");
   const [accessKey, fields] = [admin.parameter("accessKey"), await admin.sealedFields()];
+  const secret = fields.text("newSecretKey");
+  const policy = policyIn(fields, "newPolicy");
+  const expiresMs = expiryIn(admin, fields, "newExpiration");
+  const takesOver = secret !== undefined && accessKey !== admin.call.caller.key?.accessKey;
   await admin.edit((directory) => {
-    directory.account(accessKey);
+    const { parent } = directory.account(accessKey).identity;
+    if (takesOver || policy !== undefined || expiresMs !== undefined) admin.refuseEscape(parent);
     directory.setAccount(accessKey, {
-      secret: fields.text("newSecretKey"),
-      policy: policyIn(fields, "newPolicy"),
+      ...{ secret, policy, expiresMs },
       isDisabled: isDisabledIn(fields.text("newStatus")),
       name: fields.text("newName"),
       description: fields.text("newDescription"),
-      expiresMs: expiryIn(admin, fields, "newExpiration"),
     });
   });
 }

@@ -90,6 +90,20 @@ export class AdminCall {
     throw new S3Error("AccessDenied", `Access Denied. This takes ${[actions].flat()[0]}.`);
   }
 
+  /**
+   * Throws if the caller would get a key of its own parent without its own limits, which are an inline
+   * policy and a service account's expiry. No Allow permits that.
+   */
+  refuseEscape(parent: string | null): void {
+    const own = this.call.caller.key?.identity;
+    if (own === undefined || parent !== this.holder) return;
+    if (own.inline !== null || (own.kind === "service account" && own.expiresMs !== null))
+      throw new S3Error(
+        "AccessDenied",
+        "Access Denied. A key with an inline policy or an expiry cannot give out its parent's rights. Use the parent's own key.",
+      );
+  }
+
   parameter(name: string): string {
     const value = this.call.query.get(name);
     if (!value) throw invalidArgument(`The parameter ${name} is missing.`);

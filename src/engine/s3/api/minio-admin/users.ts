@@ -3,6 +3,7 @@
  */
 import type { IdentityRow } from "../../identity/directory.ts";
 import { isoTime } from "../body/xml.ts";
+import { S3Error } from "../errors.ts";
 import {
   type AdminCall,
   type AdminOperation,
@@ -30,6 +31,11 @@ function otherUser(admin: AdminCall): string {
 async function addUser(admin: AdminCall): Promise<void> {
   const name = admin.parameter("accessKey");
   admin.require("admin:CreateUser", name);
+  if (name === admin.holder && name !== admin.call.caller.key?.accessKey)
+    throw new S3Error(
+      "AccessDenied",
+      "Access Denied. A service account or a temporary key cannot set its parent's secret.",
+    );
   const fields = await admin.sealedFields();
   const policies = fields.text("policy")?.split(",");
   if (policies !== undefined) admin.require("admin:AttachUserOrGroupPolicy");
