@@ -41,6 +41,11 @@ export const copierMutants: readonly Mutant[] = [
     edits: [['"enabled" || «lacksDenial»', "false"]],
   },
   {
+    name: "copier.import-revives-disabled-group",
+    test: ["s3/import/identities", "no step makes a key stronger"],
+    edits: [["lacksDenial || «closed !== undefined»", "false"]],
+  },
+  {
     name: "copier.import-keeps-lost-key",
     test: ["s3/import/identities", "no step makes a key stronger"],
     edits: [["!this.unchanged.has(subject)", "false"]],

@@ -66,9 +66,8 @@ function rightsInMinio(from: MinioExport, name: string): string[] {
     );
   }
   if (from.users[name]?.status !== "enabled") return [];
-  const groups = Object.entries(from.groups).filter(
-    ([, { status, members }]) => status === "enabled" && members?.includes(name),
-  );
+  const groups = Object.entries(from.groups).filter(([, { members }]) => members?.includes(name));
+  if (groups.some(([, { status }]) => status !== "enabled")) return [];
   const mapped = [from.user_mappings[name], ...groups.map(([group]) => from.group_mappings[group])];
   return readable(
     mapped.flatMap((each) => each?.policy.split(",") ?? []).map((each) => from.policies[each]),

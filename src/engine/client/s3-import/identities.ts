@@ -45,6 +45,7 @@ export async function importIdentities(job: ImportJob, accessKey: string): Promi
     if (!isDone) failed.add(subject);
   }
   for (const { subject, text } of plan.differences) await job.report("difference", subject, text);
+  for (const { subject, text } of plan.notes) await job.report("note", subject, text);
   if (!Object.hasOwn(from.users, accessKey) && !keys.some((key) => key.accessKey === accessKey))
     await job.report("note", `user ${accessKey}`, "MinIO's root user is not imported");
 }

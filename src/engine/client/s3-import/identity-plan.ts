@@ -75,6 +75,7 @@ export type IdentitySource = {
 
 export class IdentityPlan {
   readonly differences: { readonly subject: string; readonly text: string }[] = [];
+  readonly notes: { readonly subject: string; readonly text: string }[] = [];
   private readonly changes: IdentityStep[] = [];
   private readonly from: MinioExport;
   private readonly present: PresentIdentities;
@@ -202,7 +203,10 @@ export class IdentityPlan {
     );
     const policies = own.filter((each) => carried.has(`policy ${each}`));
     const groups = allGroups.filter((each) => carried.has(`group ${each}`));
-    const rights = { isDisabled: status !== "enabled" || lacksDenial, policies, groups };
+    // MinIO refuses the members of a disabled group everything. Cairn only leaves out its policies.
+    const closed = allGroups.find((each) => from.groups[each]?.status !== "enabled");
+    const isDisabled = status !== "enabled" || lacksDenial || closed !== undefined;
+    const rights = { isDisabled, policies, groups };
     const needs = [
       ...policies.map((each) => `policy ${each}`),
       ...groups.map((each) => `group ${each}`),
@@ -211,6 +215,8 @@ export class IdentityPlan {
     const wanted = { ...rights, parent: null, inlinePolicy: null, expiresMs: null };
     if (!this.planKey(name, wanted, { subject, changes, needs })) return;
     carried.add(subject);
+    if (closed !== undefined && status === "enabled")
+      this.notes.push({ subject, text: `it is disabled, because its group ${closed} is` });
     if (lacked.length > 0)
       this.refuse(
         subject,
