@@ -40,6 +40,8 @@ type Refusal = {
   readonly retryAfterMs?: number;
   readonly s3Code?: string | null;
   readonly reason?: S3RefusalReason | null;
+  /** Whether the object is missing because a delete marker hides its versions. */
+  readonly isDeleteMarker?: boolean;
 };
 
 /** The error for an HTTP response with a failure status. */

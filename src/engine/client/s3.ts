@@ -292,9 +292,10 @@ function refusal(
   const code =
     s3Code === "QuotaExceeded" ? "S3_QUOTA" : reason === "locked" ? "S3_LOCKED" : CODES[status];
   const retryAfterMs = retryAfterMsOf((name) => headers[name]);
+  const isDeleteMarker = headers["x-amz-delete-marker"] === "true";
   return new HttpRefusal(
     { code: code ?? "FAILED", message: subject + detail },
-    { status, retryAfterMs, s3Code, reason },
+    { status, retryAfterMs, s3Code, reason, isDeleteMarker },
   );
 }
 
