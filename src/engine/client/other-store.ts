@@ -9,7 +9,11 @@ import { HttpRefusal, isTransient } from "./retry.ts";
 import { S3Client, type S3ClientRequest } from "./s3.ts";
 import { resolveAccess, targetTls } from "./target/s3-prefix.ts";
 
+/** The `Server` headers of the stores whose listings need no sorting. */
+const ORDERED_SERVERS: readonly unknown[] = ["AmazonS3", "MinIO"];
+
 export class OtherStore extends S3Client {
+  override listsInOrder = false;
   /** The endpoint as it was given. */
   readonly url: string;
   readonly accessKey: string;
@@ -47,7 +51,9 @@ export class OtherStore extends S3Client {
           `${this.subjectOf(request.path)}the store drops a key's leading slash, so this would change another object`,
         );
     }
-    return super.send(request);
+    const response = await super.send(request);
+    this.listsInOrder = ORDERED_SERVERS.includes(response.headers["server"]);
+    return response;
   }
 
   /** A store that drops the slash answers for the bucket, or refuses the request. */

@@ -78,7 +78,12 @@ export function isTransient(error: EngineError): boolean {
   return error.row.retryable;
 }
 
-export async function withRetries<T>(retryPolicy: RetryPolicy, ask: () => Promise<T>): Promise<T> {
+/** Without a policy, it asks once. */
+export async function withRetries<T>(
+  retryPolicy: RetryPolicy | undefined,
+  ask: () => Promise<T>,
+): Promise<T> {
+  if (retryPolicy === undefined) return ask();
   const { waitMs, triesMin = 1, progress, clock = REAL_CLOCK } = retryPolicy;
   const untilMs = clock.nowMs() + waitMs;
   for (let tries = 1; ; tries++) {

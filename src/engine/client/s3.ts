@@ -84,6 +84,8 @@ export class S3Client {
   commonHeaders: Readonly<Record<string, string>> = {};
   /** Finds a node that serves. If this is set, the requests after an UNAVAILABLE go there. */
   relocate: (() => Promise<S3Access>) | null = null;
+  /** Whether the store is known to list keys in the order of their bytes. */
+  listsInOrder = true;
   private access: S3Access;
   /** How long the server may stay silent. */
   private readonly idleMs: number;

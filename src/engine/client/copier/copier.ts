@@ -243,26 +243,24 @@ export async function* pairsOf(
   source: Listing,
   target: Listing | null,
 ): AsyncGenerator<[Entry | Gap | null, Entry | Gap | null]> {
-  const nextSource = readerOf(source);
-  const nextTarget = target === null ? async () => null : readerOf(target);
-  let [a, b] = [await nextSource(), await nextTarget()];
+  await using sources = inOrder(source);
+  await using targets = inOrder(target ?? []);
+  const nextOf = async (side: typeof sources) => (await side.next()).value ?? null;
+  let [a, b] = [await nextOf(sources), await nextOf(targets)];
   while (a !== null || b !== null) {
     const order = a === null ? 1 : b === null ? -1 : compareNames(a.name, b.name);
     yield [order <= 0 ? a : null, order >= 0 ? b : null];
-    if (order <= 0) a = await nextSource();
-    if (order >= 0) b = await nextTarget();
+    if (order <= 0) a = await nextOf(sources);
+    if (order >= 0) b = await nextOf(targets);
   }
 }
 
-/** Reads a listing one name at a time. In a wrong order, a name would seem to be missing. */
-function readerOf(listing: Listing): () => Promise<Entry | Gap | null> {
-  const iterator = listing[Symbol.asyncIterator]();
+/** In a wrong order, a name would seem to be missing. */
+async function* inOrder(listing: Listing | []): AsyncGenerator<Entry | Gap, undefined> {
   let last = "";
-  return async () => {
-    const { done, value } = await iterator.next();
-    if (done) return null;
+  for await (const value of listing) {
     invariant(compareNames(last, value.name) <= 0, "a listing is in the order of its names");
     last = value.name;
-    return value;
-  };
+    yield value;
+  }
 }
