@@ -70,7 +70,12 @@ test("a change of equal size and time is copied, and nothing else", async () => 
 
 test("nothing is deleted after a failed copy", async () => {
   const { to, sync } = benchOf({ "a/b": "1", c: "2" }, { a: "in the way", extra: "" });
-  expect(await sync()).toMatchObject({ failed: 1, copied: 1, deleted: 0 });
+  const events = [];
+  const report = async (event) => void events.push(event);
+  expect(await sync({ report })).toMatchObject({ failed: 1, copied: 1, deleted: 0 });
+  expect(events.find(({ error }) => error).error.message).toContain(
+    "/a is a link or a file; remove",
+  );
   expect(treeOf(to)).toEqual({ a: "in the way", c: "2", extra: "" });
 });
 
@@ -117,6 +122,26 @@ test("a move keeps a source that failed or changed meanwhile", async () => {
   const tally = await sync({ moves: true, keeps: "none", deletesExtra: false });
   expect(tally).toMatchObject({ failed: 2, copied: 1 });
   expect(treeOf(from)).toEqual({ "a/b": "1", busy: "2 and more" });
+});
+
+test.each([
+  ["rewritten", 17],
+  ["truncated", 16],
+])("a file that is %s while it is read is not copied", async (_, mebibytes) => {
+  const { from, to, source, target } = benchOf({ dump: "a".repeat(17 << 20) }, { dump: "old" });
+  utimesSync(join(from, "dump"), 1, 1);
+  const content = await source.open("dump");
+  const change = () => writeFileSync(join(from, "dump"), "b".repeat(mebibytes << 20));
+  await expect(target.write("dump", content, change)).rejects.toThrow("changed while it was read");
+  content.close();
+  expect(treeOf(to)).toEqual({ dump: "old" });
+});
+
+test("a name that is not UTF-8 fails, unless it is excluded", async () => {
+  const { from, sync } = benchOf({}, { extra: "" });
+  writeFileSync(Buffer.from(`${from}/caf\xe9.mp3`, "latin1"), "");
+  expect(await sync()).toMatchObject({ failed: 1, deleted: 0 });
+  expect(await sync({ filter: filterOf("-*.mp3") })).toMatchObject({ failed: 0, deleted: 1 });
 });
 
 test("no name leads out of the target", async () => {

@@ -19,6 +19,13 @@ export const copierMutants: readonly Mutant[] = [
   bug("any-order", "out of order", ["compareNames(last, value.name) <= 0", "true"]),
   bug("deletes-in-gap", "a skipped link", ["!isInGap(name, gaps)", "true"]),
   bug("moves-changed-file", "a move keeps", ["stampOf(fs.statSync(path)) !== stamp", "false"]),
+  bug("copies-torn-file", "rewritten while", ["«mustBeUnchanged();» size +=", ""]),
+  bug("copies-truncated-file", "truncated while", ["size < found.size", "false"]),
+  {
+    name: "copier.loses-skipped-keys",
+    test: ["client/listing", "between two pages of versions"],
+    edits: [["listing.hasVersions && !first.isLast", "false"]],
+  },
   bug("dots-lead-out", "no name leads out", ['if («root !== ""» && (steps', "false"]),
   bug("link-leads-out", "no name leads out", ["«!found.isDirectory()») throw refuse", "false"]),
   bug("writes-through-link", "no name leads out", [

@@ -15,6 +15,7 @@ import { localError, newDraftName, stampOf, statOrNull, type WalkOptions, walk }
 const PIECE_BYTES = 16 * 1_024 * 1_024;
 const HASH_PIECE_BYTES = 1_024 * 1_024;
 const SIGNAL_WAIT_MS = 10;
+const MAKE_ROOM = "remove or rename that, and run this again";
 
 export type DirectoryOptions = WalkOptions & {
   readonly signal: AbortSignal;
@@ -66,7 +67,7 @@ export class DirectorySide implements Side {
       if (!found.isFile() || (found.size === 0 && this.root === ""))
         return { ...this.streamed(path, fs.createReadStream(path)), stamp: stampOf(found) };
       const fd = fs.openSync(path, "r");
-      const pieces = piecesOf(path, fd, found.size, PIECE_BYTES);
+      const pieces = unchangedPiecesOf(path, fd, found);
       return { size: found.size, stamp: stampOf(found), pieces, close: () => fs.closeSync(fd) };
     } catch (cause) {
       throw localError(path, cause);
@@ -141,11 +142,13 @@ export class DirectorySide implements Side {
     for (const step of steps) {
       const found = fs.lstatSync(path + step, { throwIfNoEntry: false });
       if (found === undefined) fs.mkdirSync(path + step, { recursive: true });
-      else if (!found.isDirectory()) throw refuse(`${path}${step} is a link or a file`);
+      else if (!found.isDirectory())
+        throw refuse(`${path}${step} is a link or a file; ${MAKE_ROOM}`);
       path += `${step}/`;
     }
     const found = file === "" ? undefined : fs.lstatSync(path + file, { throwIfNoEntry: false });
-    if (found?.isFile() === false) throw refuse("a link, a directory or a device has that name");
+    if (found?.isFile() === false)
+      throw refuse(`a link, a directory or a device has that name; ${MAKE_ROOM}`);
     return found ?? null;
   }
 
@@ -192,6 +195,22 @@ export class DirectorySide implements Side {
   async partSizesOf(): Promise<null> {
     return null;
   }
+}
+
+/** Reads a file, and throws as soon as it is no longer the one that was `found`. */
+function* unchangedPiecesOf(path: string, fd: number, found: fs.Stats): Generator<Uint8Array> {
+  const mustBeUnchanged = (): void => {
+    if (stampOf(fs.fstatSync(fd)) !== stampOf(found))
+      throw new EngineError("FAILED", `${path} has changed while it was read`);
+  };
+  let size = 0;
+  for (const piece of piecesOf(path, fd, found.size, PIECE_BYTES)) {
+    mustBeUnchanged();
+    size += piece.length;
+    yield piece;
+  }
+  // The file was truncated, unless it is one of /sys, which claim more bytes than they have.
+  if (size < found.size) mustBeUnchanged();
 }
 
 /** Reads the next `size` bytes of a file, or fewer if it ends before. */

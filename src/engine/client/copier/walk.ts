@@ -47,9 +47,11 @@ export function* walk(
   for (const found of readdirSync(root + folder, { withFileTypes: true })) {
     const name = folder + found.name;
     const [, writer] = DRAFT.exec(found.name) ?? [];
-    if (writer === undefined) names.push(isFolder(root + name, found, options) ? `${name}/` : name);
-    else if (removesDrafts && !isAnotherProcess(Number(writer)))
-      rmSync(root + name, { force: true });
+    if (writer !== undefined) {
+      if (removesDrafts && !isAnotherProcess(Number(writer))) rmSync(root + name, { force: true });
+    } else if (isFolder(root + name, found, options)) names.push(`${name}/`);
+    // An excluded file is not looked at, since its name may be undecodable or gone by then.
+    else if (!found.isFile() || filter.accepts(name)) names.push(name);
   }
   for (const name of names.sort(compareNames)) {
     try {
