@@ -5,13 +5,8 @@
  */
 import { writeFileSync } from "node:fs";
 import { mutants } from "../test/mutants/all.ts";
-import {
-  type Catch,
-  findCatch,
-  recordedSeeds,
-  SEEDS_FILE,
-  switchedAreas,
-} from "../test/mutants/seeds.ts";
+import { type Catch, recordedSeeds } from "../test/mutants/recorded.ts";
+import { findCatch, SEEDS_FILE, switchedAreas } from "../test/mutants/seeds.ts";
 
 const HEADER =
   "# Each deliberate bug of test/mutants/table, a seed that catches it, and the invariant that breaks.\n" +

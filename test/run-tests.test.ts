@@ -29,6 +29,8 @@ const files: Readonly<Record<string, string>> = {
   "test/talks.test.ts": `${HEAD}test("r", () => console.error("chatter\\nnote: mind this"));`,
   "test/wordy.test.ts": `${HEAD}test("s", () => { for (let n = 0; n < 200; n++) console.error("line " + n); expect(1).toBe(2); }); test("t", () => {});`,
   "test/rare.campaign.test.ts": `${HEAD}test("q", () => {});`,
+  "test/kills.drill.test.ts": `${HEAD}test("u", () => expect(process.env["BUN_JSC_useFTLJIT"]).toBeUndefined());`,
+  "test/tuned.test.ts": `${HEAD}test("v", () => expect(process.env["BUN_JSC_useFTLJIT"]).toBe("0"));`,
   "test/deep/slow.ci.test.ts": `${HEAD}test("j", () => expect(process.env["CAIRN_TIER"]).toBe("ci"));`,
 };
 
@@ -39,6 +41,7 @@ async function run(...words: string[]): Promise<Ran> {
   for (const [name, text] of Object.entries(files)) await Bun.write(join(folder.path, name), text);
   const child = Bun.spawn([process.execPath, RUNNER, ...words], {
     cwd: folder.path,
+    env: { PATH: process.env["PATH"] },
     stdin: "ignore",
     stdout: "pipe",
     stderr: "pipe",
@@ -67,6 +70,9 @@ const cases: readonly (readonly [readonly string[], string])[] = [
   [["hangs"], "2 passed, 1 failed = 1"],
   [["rare", "--tier", "ci"], "1 passed, 1 failed = 1"],
   [["rare", "good", "--tier", "campaign"], "2 passed, 0 failed = 0"],
+  [["kills"], "1 passed, 1 failed = 1"],
+  [["kills", "tuned", "--tier", "ci"], "3 passed, 0 failed = 0"],
+  [["kills", "--tier", "campaign"], "2 passed, 0 failed = 0"],
   [["nothing"], "1 passed, 1 failed = 1"],
 ];
 for (const [words, expected] of cases)
@@ -93,4 +99,9 @@ test("--record-times records the quickest files too, and keeps those that did no
   expect(recorded).toMatch(/^ +[\d.]+ +[\d.]+ test\/good\.test\.ts$/m);
   expect(recorded).toContain("   0.4    0.3 test/bad.test.ts\n");
   expect(recorded).not.toContain("gone");
+});
+
+test("a drill's time in the campaign tier is recorded apart from that of a landing", async () => {
+  const { recorded } = await run("kills", "--tier", "campaign", "--record-times");
+  expect(recorded).toMatch(/ test\/kills\.drill\.test\.ts@campaign$/m);
 });

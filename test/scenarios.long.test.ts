@@ -11,13 +11,12 @@ import { areas } from "../src/repl/areas.ts";
 import { runPipedScript } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
 import { onlyComputes } from "./only-computes.ts";
+import { scenarioPaths } from "./scenario-paths.ts";
 
 onlyComputes();
 
 const root = join(import.meta.dir, "..");
-const stories = [...new Bun.Glob("fixtures/scenarios/*/*.txt").scanSync(root)]
-  .filter((path) => basename(dirname(path)) !== "cli")
-  .sort();
+const stories = scenarioPaths();
 const isRewriting = process.env["REWRITE"] === "1";
 
 async function throughPipe(text: string): Promise<string> {

@@ -24,14 +24,20 @@ export type How = {
   /** Words before the command, such as `nice`. */
   readonly prefix: readonly string[];
   readonly env: Readonly<Record<string, string>>;
+  /** Ends the process early. */
+  readonly signal: AbortSignal;
 };
 
 export type Ended = Pick<Outcome, "output" | "seconds" | "cpuSeconds"> & { readonly isOk: boolean };
 
-export async function runCommand(command: readonly string[], { prefix, env }: How): Promise<Ended> {
+export async function runCommand(
+  command: readonly string[],
+  { prefix, env, signal }: How,
+): Promise<Ended> {
   const startMs = performance.now();
   const child = Bun.spawn([...prefix, ...command], {
     env: { ...process.env, ...env },
+    signal,
     stdin: "ignore",
     stdout: "pipe",
     stderr: "pipe",

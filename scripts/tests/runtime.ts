@@ -1,7 +1,7 @@
 /**
  * The runtime's settings for tests, and for the commands and nodes that they start. Most of these
- * processes live for seconds, and its defaults suit one that lives for days. The campaign tier runs
- * its nodes without them, as users do.
+ * processes live for seconds, and its defaults suit one that lives for days. The drills and the
+ * campaign tier run their nodes without them, as users do.
  */
 
 const COMMON_SETTINGS: Readonly<Record<string, string>> = {

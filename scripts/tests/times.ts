@@ -1,6 +1,7 @@
 /** What each file of tests costs. The slowest start first, so that no worker is left alone with one at the end. */
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import type { Outcome } from "./run-file.ts";
+import { kindOf } from "./tiers.ts";
 
 const TIMES_FILE = "fixtures/test-times.txt";
 const HEADER =
@@ -21,8 +22,16 @@ export function recordedTimes(): Times {
   );
 }
 
+/** A drill does more in the campaign tier, so that time has a line of its own, as `FILE@campaign`. */
+export function timesOfTier(times: Times, tier: string): Times {
+  const nameOf = (file: string): string =>
+    tier === "campaign" && kindOf(file) === "drill" ? `${file}@${tier}` : file;
+  return new Map([...times].map(([file, time]) => [nameOf(file), time]));
+}
+
 export function recordTimes(times: Times): void {
-  const files = [...new Map([...recordedTimes(), ...times])].filter(([file]) => existsSync(file));
+  const exists = ([name]: readonly [string, unknown]): boolean => existsSync(name.split("@")[0]!);
+  const files = [...new Map([...recordedTimes(), ...times])].filter(exists);
   writeFileSync(TIMES_FILE, HEADER + linesOf(new Map(files)).join(""));
 }
 

@@ -2,7 +2,8 @@
 import { expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
 import type { Mutant } from "./mutant.ts";
-import { findCatch, recordedSeeds, switchedAreas } from "./seeds.ts";
+import { recordedSeeds } from "./recorded.ts";
+import { findCatch, switchedAreas } from "./seeds.ts";
 
 /** Adds a test for each of these bugs that names an area. */
 export async function testSeededBugs(chosen: readonly Mutant[]): Promise<void> {

@@ -6,7 +6,8 @@ import type { Area } from "../../src/engine/sim/scenario/area.ts";
 import { mutants } from "./all.ts";
 import { testPathOf } from "./files.ts";
 import { applyChanges, type Mutant } from "./mutant.ts";
-import { findCatch, recordedSeeds } from "./seeds.ts";
+import { recordedSeeds } from "./recorded.ts";
+import { findCatch } from "./seeds.ts";
 import { switchesOf } from "./switched.ts";
 
 const transpiler = new Bun.Transpiler({ loader: "ts" });

@@ -1,9 +1,9 @@
 /** Runs seeds against deliberate bugs. `fixtures/mutants.txt` records one that catches each. */
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Area } from "../../src/engine/sim/scenario/area.ts";
 import { ROOT } from "./files.ts";
 import type { Mutant } from "./mutant.ts";
+import type { Catch } from "./recorded.ts";
 import { importSwitched, switchOn } from "./switched.ts";
 
 export const SEEDS_FILE = join(ROOT, "fixtures", "mutants.txt");
@@ -14,17 +14,6 @@ export const STALE_EDIT = /ReferenceError|is not defined|is not a function/;
 const SEEDS_MAX = 3_000;
 
 type SeededBug = Pick<Mutant, "name" | "area">;
-export type Catch = { readonly seed: number; readonly invariant: string };
-
-export function recordedSeeds(): Map<string, Catch> {
-  const lines = readFileSync(SEEDS_FILE, "utf8").matchAll(/^([^#\s]+) (\d+) (\S+)$/gm);
-  return new Map(
-    [...lines].map(([, name = "", seed, invariant = ""]) => [
-      name,
-      { seed: Number(seed), invariant },
-    ]),
-  );
-}
 
 export const switchedAreas = async (names?: readonly string[]): Promise<readonly Area[]> =>
   (await importSwitched<{ areas: readonly Area[] }>("src/engine/sim/areas.ts", names)).areas;

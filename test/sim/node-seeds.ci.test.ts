@@ -1,6 +1,6 @@
 import { onlyComputes } from "../only-computes.ts";
-import { testSeeds } from "./seed-sample.ts";
+import { testSeedsOf } from "./seed-sample.ts";
 
 onlyComputes();
 
-testSeeds({ node: 24 });
+testSeedsOf("node");

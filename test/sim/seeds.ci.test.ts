@@ -3,12 +3,8 @@ import { areas } from "../../src/engine/sim/areas.ts";
 import { parseSeeds, runSeeds, seedBoundOptions } from "../../src/engine/sim/seeds/seeds.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { onlyComputes } from "../only-computes.ts";
-import { testSeeds } from "./seed-sample.ts";
 
 onlyComputes();
-
-testSeeds({ merge: 60, promotion: 30, witness: 20, sync: 30, table: 30, expiry: 15, audit: 12 });
-testSeeds({ founding: 30, intake: 10, feed: 5 });
 
 test("seeds are the same runs when the binary splits them among processes", async () => {
   const area = areas.find(({ name }) => name === "merge")!;

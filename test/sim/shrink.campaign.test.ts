@@ -10,7 +10,8 @@ import {
 } from "../../src/engine/sim/seeds/shrink.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { ActionRecording } from "../../src/engine/sim/world/tape.ts";
-import { findCatch, recordedSeeds, switchedAreas } from "../mutants/seeds.ts";
+import { recordedSeeds } from "../mutants/recorded.ts";
+import { findCatch, switchedAreas } from "../mutants/seeds.ts";
 import { switchOn } from "../mutants/switched.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { codeOf } from "../thrown.ts";

@@ -1,7 +1,6 @@
 import { onlyComputes } from "../only-computes.ts";
-import { testSeeds } from "./seed-sample.ts";
+import { testSeedsOf } from "./seed-sample.ts";
 
 onlyComputes();
 
-// This many seeds give each fault two bursts. The campaign has every pair.
-testSeeds({ slow: 28 });
+testSeedsOf("slow");

@@ -1,6 +1,6 @@
 import { onlyComputes } from "../only-computes.ts";
-import { testSeeds } from "./seed-sample.ts";
+import { testSeedsOf } from "./seed-sample.ts";
 
 onlyComputes();
 
-testSeeds({ volume: 140, snapshot: 30, attach: 25 });
+testSeedsOf("volume");

@@ -1,13 +1,14 @@
 /**
  * Histories of concurrent clients on three real nodes, through kills, stops, partitions and a store
  * synchronisation, judged from outside (invariant I13): Porcupine finds an order in which one copy
- * of each key would have answered like that, and afterwards all stores are equal. Needs Go, so it
- * runs in the ci tier; on the compiled binary.
+ * of each key would have answered like that, and afterwards all stores are equal. It needs Go.
+ * Only the campaign tier has the synchronisation, which waits a minute for the first trim.
  */
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rm } from "node:fs/promises";
 import { eventually } from "../cluster/eventually.ts";
+import { isCampaignTier } from "../cluster/rounds.ts";
 import { Links } from "../node/links.ts";
 import {
   COMPILED,
@@ -22,12 +23,12 @@ import { buildChecker, KvClient, mustBeLinearizable, type Operation, pick } from
 
 const BUILD_MS_MAX = 300_000;
 const LIMIT_MS = 400_000;
-const OPERATIONS_MIN = 10_000;
+const OPERATIONS_MIN = isCampaignTier ? 10_000 : 3_000;
 const CLIENTS = 10;
 /** A node that is stopped answers nobody: longer than its requests' own limit of 5 s. */
 const ASK_MS = 8_000;
 /** Each of the four in turn. */
-const FAULTS = 12;
+const FAULTS = isCampaignTier ? 12 : 4;
 /** Longer than two leases. */
 const FAULT_MS = 2_500;
 /** A leader trims nothing before a minute is over, since an earlier one's holds may last as long. */
@@ -149,7 +150,7 @@ test(
       await Bun.sleep(500);
     }
     paceMs = PACE_MS;
-    await fallBehind(pick(3), pids);
+    if (isCampaignTier) await fallBehind(pick(3), pids);
     paceMs = 0;
     isOver = true;
     await Promise.all(clients);

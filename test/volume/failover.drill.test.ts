@@ -1,5 +1,6 @@
 /** A volume on real nodes that are killed, paused and stopped under a client's load. */
 import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
+import { isCampaignTier } from "../cluster/rounds.ts";
 import { BlockLoad } from "./block-load.ts";
 import { loseAll, loseMirror, loseOwner, type Subject, unequalMirrors } from "./node-faults.ts";
 import { BLOCK, Closed, MIB } from "./raw-nbd.ts";
@@ -28,13 +29,15 @@ test.each(["SIGKILL", "SIGSTOP"] as const)(
   },
 );
 
-test.each([
+const OWNER_LOSSES = [
   ["SIGKILL", "window"],
   ["SIGSTOP", "window"],
   ["SIGTERM", "window"],
   ["SIGKILL", "durable"],
   ["SIGKILL", "applied"],
-] as const)(
+] as const;
+
+test.each(OWNER_LOSSES.slice(0, isCampaignTier ? undefined : 2))(
   "%s of the owner in the mode %s: a client of another node sees no error and loses no answered write",
   async (signal, answer) => {
     const changed = await subject.cluster.json("volume", "set", "disk", "--answer", answer);

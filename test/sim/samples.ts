@@ -1,0 +1,25 @@
+/** The seeds that every landing runs. */
+import { mutants } from "../mutants/all.ts";
+import { recordedSeeds } from "../mutants/recorded.ts";
+
+/** How many seeds of each area run from 1 on. Each group has a file, such as `log-seeds.ci.test.ts`. */
+export const SAMPLES = {
+  log: { merge: 60, promotion: 30, witness: 20, intake: 10 },
+  kv: { sync: 30, founding: 30 },
+  s3: { table: 30, expiry: 15, feed: 5, audit: 12 },
+  volume: { volume: 140, snapshot: 30, attach: 25 },
+  node: { node: 24 },
+  // This many seeds give each fault two bursts.
+  slow: { slow: 28 },
+} as const satisfies Record<string, Record<string, number>>;
+
+export type SeedGroup = keyof typeof SAMPLES;
+
+/** The seeds that are recorded to catch a deliberate bug, since they reach rare states, and then the first `count`. */
+export function sampleOf(area: string, count: number): number[] {
+  const recorded = recordedSeeds();
+  const catching = mutants
+    .filter((bug) => bug.area === area)
+    .flatMap(({ name }) => recorded.get(name)?.seed ?? []);
+  return [...new Set([...catching, ...Array.from({ length: count }, (_, at) => at + 1)])];
+}
