@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
 import type { Ballot } from "../../src/engine/paxos/ballot.ts";
+import { putMap } from "../../src/engine/paxos/cluster/cluster-map.ts";
 import {
   countOwnPromise,
   countPromise,
@@ -34,6 +35,7 @@ import {
 import type { PaxosEntry } from "../../src/engine/paxos/core/state.ts";
 import { selfOf } from "../../src/engine/paxos/core/voters.ts";
 import {
+  acceptChosen,
   acceptEntry,
   ackCandidate,
   isBelowPromise,
@@ -47,6 +49,7 @@ import {
 import { paxosEntry } from "../../src/engine/paxos/records.ts";
 import { newLeaderState } from "../../src/engine/paxos/state/leader.ts";
 import { initialPaxos, type PaxosState } from "../../src/engine/paxos/state.ts";
+import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { A, B, batchOf, birthOf, C, config, scopeOf } from "./replica-bench.ts";
 
 const { leaseMs } = config.timing;
@@ -80,7 +83,7 @@ function decide(state: PaxosState, voter: PaxosState, batch: Uint8Array): void {
   const { ballot } = leading;
   const version = leading.newest + 1;
   const entry = paxosEntry(version, ballot, batch);
-  recordProposal(leading, entry);
+  recordProposal(state, leading, entry);
   acceptEntry(state, entry);
   acceptEntry(voter, { ...entry });
   const { self } = voter.config;
@@ -134,6 +137,39 @@ test("a version that only the old leader knew to be chosen survives a change of 
   expect(b.lastHash).toEqual(a.lastHash);
 });
 
+/** Lets the leader propose its next version, which is a change of members or a put. */
+function propose(state: PaxosState, kind: "change" | "put"): void {
+  const leading = state.leading!;
+  const [version, prev] = [leading.newest + 1, newestHash(state, leading)];
+  const change = encodeBatch([putMap({ ...state.map, version })], prev);
+  const entry = paxosEntry(version, leading.ballot, kind === "put" ? batchOf("put", prev) : change);
+  recordProposal(state, leading, entry);
+  acceptEntry(state, entry);
+}
+
+test("a new leader proposes a change that it found, and its own version, without waiting", () => {
+  const { a, b, c } = cluster();
+  propose(a, "change");
+  acceptEntry(b, { ...a.votes.accepted.get(2)! });
+  expect(lead(c, b, leaseMs)).toHaveLength(2);
+  for (const kind of ["put", "change", "put"] as const) propose(c, kind);
+  expect([c.last, c.leading!.newest]).toEqual([0, 3]);
+});
+
+test("a restored disk takes back a proposal of its own without the version below it", () => {
+  const a = member(A);
+  const entry = paxosEntry(5, { round: 3, member: 1 }, batchOf("own", a.lastHash));
+  expect(acceptEntry(a, entry)).toBeTrue();
+});
+
+test("a leader whose disk the map no longer names keeps its own proposals", () => {
+  const { a } = cluster();
+  const members = a.map.members.map((each) => ({ ...each, birth: birthOf("z") }));
+  Object.assign(a, { map: { ...a.map, members } });
+  propose(a, "put");
+  expect(a.votes.accepted.has(2)).toBeTrue();
+});
+
 describe("a caller that skips a guard stops the node", () => {
   const read: PendingRead = {
     id: 1,
@@ -162,6 +198,25 @@ describe("a caller that skips a guard stops the node", () => {
       raisePromise(a, HIGH);
       acceptEntry(a, other(2, a.leading!.ballot));
     },
+    "only a voter accepts": ({ c }) => {
+      c.isRegressed = true;
+      acceptEntry(c, other(1, { round: 9, member: 1 }));
+    },
+    "a version is accepted only after the one below it": ({ b }) => acceptEntry(b, other(3, HIGH)),
+    "only a voter accepts a chosen version": ({ a }) => {
+      a.isInDoubt = true;
+      acceptChosen(a, paxosEntry(1, HIGH, batchOf("one", null)), a.lastHash);
+    },
+    "a chosen version is accepted only with its value": ({ a }) =>
+      acceptChosen(a, other(1, HIGH), a.lastHash),
+    "nothing is proposed while a change of members is undecided": ({ a }) => {
+      propose(a, "change");
+      propose(a, "put");
+    },
+    "members change only when every version below is chosen": ({ a }) => {
+      propose(a, "put");
+      propose(a, "change");
+    },
     "a promise counts only for its ballot": ({ b, c }) =>
       countPromise(openCollect(c, selfOf(c)!), HIGH, selfOf(b)!, {
         birth: birthOf(B),
@@ -171,7 +226,7 @@ describe("a caller that skips a guard stops the node", () => {
     "a leader's own promise is on its disk": ({ c }) =>
       openTerm(c, openCollect(c, selfOf(c)!).ballot, []),
     "a leader proposes each version once, in order, under its own ballot": ({ a }) =>
-      recordProposal(a.leading!, other(1, a.leading!.ballot)),
+      recordProposal(a, a.leading!, other(1, a.leading!.ballot)),
     "the chosen history only grows at its end": ({ a }) => choose(a, other(1, HIGH)),
     "only the newest known leader gets a lease": ({ a, b }) => {
       raisePromise(b, HIGH);

@@ -7,6 +7,7 @@ import { describe, expect, test } from "bun:test";
 import { assembleReplica } from "../../src/engine/assembly/assemble.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
+import { putMap } from "../../src/engine/paxos/cluster/cluster-map.ts";
 import { beginSync, endSync } from "../../src/engine/paxos/paxos.ts";
 import { paxosEntry } from "../../src/engine/paxos/records.ts";
 import { isStillSilent, silentMembers } from "../../src/engine/paxos/silence.ts";
@@ -499,6 +500,16 @@ describe("versions", () => {
       refusal(answerTo(bench, B, begin(1, one))),
       refusal(answerTo(bench, C, collect(2))),
     ]).toEqual(["stranger", "stranger"]);
+  });
+
+  test("a member that learns of its removal from a BEGIN does not accept that BEGIN", () => {
+    const bench = replicaOn();
+    const members = config.members.filter(({ id }) => id !== A);
+    const removal = encodeBatch([putMap({ ...bench.state.map, version: 1, members })], null);
+    expect(refusal(answerTo(bench, B, begin(1, removal)))).toBe("paxos.accept");
+    const next = begin(2, batchOf("two", batchHash(removal)), 1, 1);
+    expect(refusal(answerTo(bench, B, next))).toBe("stranger");
+    expect([bench.state.last, bench.state.votes.accepted.size]).toEqual([1, 0]);
   });
 
   test("a disk without a vote keeps its lease too, since the leader may count it under a newer map", () => {

@@ -14,13 +14,13 @@ import { findVoter } from "./cluster/cluster-map.ts";
 import type { PaxosEntry } from "./core/state.ts";
 import { canVote, isUnknownDisk } from "./core/voters.ts";
 import {
+  acceptChosen,
   acceptEntry,
   hasPredecessor,
   isBelowPromise,
   isPromiseUnstored,
   observeBallot,
   promise,
-  raisePromise,
 } from "./core/votes.ts";
 import { envelope, refuse, writeVote } from "./effects.ts";
 import { becomeLooking, isDiskBacklogged, whyAbstains } from "./eligibility.ts";
@@ -120,6 +120,9 @@ export function onBegin(
       `${ballotText(state.votes.promised)} is promised, version ${version} comes under ${ballotText(ballot)}`,
     );
   commitUpTo(ctx, from, ballot, Math.min(body.reached, version - 1));
+  // A version that has just been chosen may have removed this member, or named another disk for it.
+  if (!canVote(state))
+    return refuse(ctx, id, "stranger", `version ${version} of ${from} is not accepted`);
   const entry = decodedEntry(version, ballot, body.batch);
   if (entry === null)
     return refuse(ctx, id, "gap", `version ${version} of ${from} does not decode`);
@@ -147,12 +150,8 @@ function isBeingWritten({ votes }: PaxosState, { version, ballot }: PaxosEntry):
  * Handles a BEGIN for a version that is already chosen: our reply was lost, or a deposed leader is
  * still proposing another value.
  */
-function onChosenBegin(
-  ctx: StepContext,
-  id: number,
-  from: NodeId,
-  { version, ballot, hash }: PaxosEntry,
-) {
+function onChosenBegin(ctx: StepContext, id: number, from: NodeId, entry: PaxosEntry) {
+  const { version, ballot, hash } = entry;
   const { state, snap } = ctx;
   const own = chosenHash(state, snap, version);
   if (own === null) return refuse(ctx, id, "trimmed", `version ${version} is trimmed here`);
@@ -163,8 +162,7 @@ function onChosenBegin(
       "stale",
       `version ${version} of ${from} is another than the one chosen here`,
     );
-  // An ACCEPT implies a promise of its ballot, so record it as one.
-  raisePromise(state, ballot);
+  acceptChosen(state, entry, own);
   const waiting = unappliedAt(state, version);
   const vote = isPromiseUnstored(state, ballot) ? [putVote(state)] : [];
   const rows = [...vote, ...(waiting === undefined ? [] : [putAccepted({ ...waiting, ballot })])];

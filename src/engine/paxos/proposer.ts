@@ -136,7 +136,7 @@ function propose(
 
 function begin(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void {
   const { state } = ctx;
-  const map = recordProposal(leading, entry);
+  const map = recordProposal(state, leading, entry);
   if (map !== null) clearBystanders(leading);
   if (entry.version <= state.last + AHEAD_COUNT_MAX) sendBegins(ctx, leading, entry);
   accept(ctx, entry, null);

@@ -7,9 +7,40 @@ export const paxosMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       ["paxos/acceptor", "if («isBelowPromise(state, ballot)»)", "false"],
-      ["paxos/acceptor", "raisePromise(state, ballot);", "if (!isBelowPromise(state, ballot)) $&"],
+      [
+        "paxos/acceptor",
+        "acceptChosen(state, entry, own);",
+        "if (!isBelowPromise(state, ballot)) $&",
+      ],
       ["invariant(«isBelowOwnBallot(state, entry)»", "true"],
     ],
+  },
+  {
+    name: "paxos.change-beside-undecided",
+    area: "sync",
+    edits: [["paxos/proposer", "if («isAlone && !(isDrained && isLeaderReady(state))»)", "false"]],
+  },
+  {
+    name: "paxos.proposal-behind-change",
+    area: "sync",
+    edits: [["paxos/proposer", "return «leading.maps.length === 0» &&", "true"]],
+  },
+  {
+    name: "paxos.removed-member-accepts",
+    test: ["paxos/replica", "a member that learns of its removal from a BEGIN"],
+    edits: [
+      ["paxos/acceptor", 'if («!canVote(state)») return refuse(ctx, id, "stranger"', "false"],
+    ],
+  },
+  {
+    name: "paxos.accept-without-predecessor",
+    area: "sync",
+    edits: [["paxos/acceptor", "if («hasPredecessor(state, entry)»)", "true"]],
+  },
+  {
+    name: "paxos.chosen-accepts-other-value",
+    test: ["paxos/replica", "conflicting histories stop the node"],
+    edits: [["paxos/acceptor", "!equalBytes(own, hash)", "false"]],
   },
   {
     name: "paxos.minority-commit",

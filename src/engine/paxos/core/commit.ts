@@ -30,14 +30,29 @@ export function newestHash(state: CoreState, { newest }: Term): Hash | null {
 }
 
 /** Opens the vote on the leader's next version. Returns the map of members that it proposes, or null. */
-export function recordProposal(leading: Term, entry: PaxosEntry): ClusterMap | null {
+export function recordProposal(
+  state: CoreState,
+  leading: Term,
+  entry: PaxosEntry,
+): ClusterMap | null {
   invariant(
     entry.version === leading.newest + 1 && sameBallot(entry.ballot, leading.ballot),
     "paxos: a leader proposes each version once, in order, under its own ballot",
   );
+  const map = mapInBatch(entry.ops);
+  // A new leader proposes what it found, and its first version, without waiting. None changes the members anew.
+  if (entry.version > leading.ownVersion) {
+    invariant(
+      leading.maps.length === 0,
+      "paxos: nothing is proposed while a change of members is undecided",
+    );
+    invariant(
+      map === null || leading.newest === state.last,
+      "paxos: members change only when every version below is chosen",
+    );
+  }
   leading.newest = entry.version;
   leading.accepts.set(entry.version, new Map());
-  const map = mapInBatch(entry.ops);
   if (map !== null) leading.maps.push({ version: entry.version, map });
   return map;
 }

@@ -7,7 +7,7 @@ import type { Hash, NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { type Ballot, compareBallots, sameBallot } from "../ballot.ts";
 import type { CoreState, PaxosEntry } from "./state.ts";
-import { canVote } from "./voters.ts";
+import { canVote, selfOf } from "./voters.ts";
 
 // ------------------------------------------------------------------ epochs
 
@@ -95,6 +95,14 @@ export function hasPredecessor(state: CoreState, entry: PaxosEntry): boolean {
 export function acceptEntry(state: CoreState, entry: PaxosEntry): boolean {
   const { votes } = state;
   invariant(entry.version > state.last, "paxos: a chosen version gets no other value");
+  // A leader without a vote still keeps its proposals. `isChosen` in commit.ts does not count them.
+  if (!isOwnProposal(state, entry)) {
+    invariant(canVote(state), "paxos: only a voter accepts");
+    invariant(
+      hasPredecessor(state, entry) || isTakenBack(state, entry),
+      "paxos: a version is accepted only after the one below it",
+    );
+  }
   if (!isBelowPromise(state, entry.ballot)) raisePromise(state, entry.ballot);
   else invariant(isBelowOwnBallot(state, entry), "paxos: nothing is accepted below a promise");
   const known = votes.accepted.get(entry.version);
@@ -103,12 +111,32 @@ export function acceptEntry(state: CoreState, entry: PaxosEntry): boolean {
   return true;
 }
 
+/** Accepts a version that is already chosen here, with the hash `chosen`. That also promises its ballot. */
+export function acceptChosen(state: CoreState, entry: PaxosEntry, chosen: Hash): void {
+  invariant(canVote(state), "paxos: only a voter accepts a chosen version");
+  invariant(
+    entry.version <= state.last && equalBytes(entry.hash, chosen),
+    "paxos: a chosen version is accepted only with its value",
+  );
+  raisePromise(state, entry.ballot);
+}
+
+const isOwnProposal = ({ leading }: CoreState, { ballot }: PaxosEntry): boolean =>
+  leading !== null && sameBallot(leading.ballot, ballot);
+
+/**
+ * Whether this member once proposed the entry. A restored disk takes such entries back from its
+ * peers, which need not hold the versions below them (`../peers.ts`).
+ */
+const isTakenBack = (state: CoreState, { ballot }: PaxosEntry): boolean =>
+  ballot.member === selfOf(state)?.number;
+
 /**
  * Whether this is a leader's proposal, and the higher promise is for a ballot of its own. A leader
  * whose directory was restored can take back what it once proposed under such a ballot (`../peers.ts`).
  */
-const isBelowOwnBallot = ({ leading, votes }: CoreState, { ballot }: PaxosEntry): boolean =>
-  leading !== null && sameBallot(leading.ballot, ballot) && votes.promised.member === ballot.member;
+const isBelowOwnBallot = (state: CoreState, entry: PaxosEntry): boolean =>
+  isOwnProposal(state, entry) && state.votes.promised.member === entry.ballot.member;
 
 // ------------------------------------------------------------------ the disk
 
