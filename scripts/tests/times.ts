@@ -5,7 +5,7 @@ import { kindOf } from "./tiers.ts";
 
 const TIMES_FILE = "fixtures/test-times.txt";
 const HEADER =
-  "# The seconds and the CPU seconds of each file of tests, on two cores.\n" +
+  "# The seconds and the CPU seconds of each file of tests and each check, on two cores.\n" +
   "# `npm test -- --record-times` writes the lines of the files that it runs.\n";
 const SHOWN_COUNT = 10;
 
@@ -13,7 +13,7 @@ export type Times = ReadonlyMap<string, Pick<Outcome, "seconds" | "cpuSeconds">>
 
 export function recordedTimes(): Times {
   const text = existsSync(TIMES_FILE) ? readFileSync(TIMES_FILE, "utf8") : "";
-  const lines = Array.from(text.matchAll(/^ *([\d.]+) +([\d.]+) (\S+)$/gm));
+  const lines = Array.from(text.matchAll(/^ *([\d.]+) +([\d.]+) (\S.*)$/gm));
   return new Map(
     lines.map(([, seconds, cpuSeconds, file = ""]) => [
       file,
@@ -30,8 +30,9 @@ export function timesOfTier(times: Times, tier: string): Times {
 }
 
 export function recordTimes(times: Times): void {
-  const exists = ([name]: readonly [string, unknown]): boolean => existsSync(name.split("@")[0]!);
-  const files = [...new Map([...recordedTimes(), ...times])].filter(exists);
+  const isGone = (name: string): boolean =>
+    name.startsWith("test/") && !existsSync(name.split("@")[0]!);
+  const files = [...new Map([...recordedTimes(), ...times])].filter(([name]) => !isGone(name));
   writeFileSync(TIMES_FILE, HEADER + linesOf(new Map(files)).join(""));
 }
 

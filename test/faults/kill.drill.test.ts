@@ -20,14 +20,18 @@ const POINTS: readonly KillPoint[] = [
   { victim: { kind: "loop" }, call: null, scope: "process" },
 ];
 
-test("six kills of a cluster under load: what was acknowledged is in the log, which verifies on every node", async () => {
-  await using run = await KillRun.open(COMPILED[0] as string, 6);
-  const rows = [];
-  for (const point of POINTS) rows.push(await run.kill(point));
-  expect(rows.map(({ died }) => died)).toEqual(["call", "call", "call", "call", "call", "time"]);
-  const { entries, acknowledged, largeAdds, heads } = await run.finish();
-  expect(entries).toBeGreaterThanOrEqual(acknowledged);
-  expect(acknowledged).toBeGreaterThan(20);
-  expect(largeAdds).toBeGreaterThan(0);
-  expect(heads).toBeGreaterThan(5);
-}, 300_000);
+test.skipIf(Bun.which("strace") === null)(
+  "six kills of a cluster under load: what was acknowledged is in the log, which verifies on every node (needs strace)",
+  async () => {
+    await using run = await KillRun.open(COMPILED[0] as string, 6);
+    const rows = [];
+    for (const point of POINTS) rows.push(await run.kill(point));
+    expect(rows.map(({ died }) => died)).toEqual(["call", "call", "call", "call", "call", "time"]);
+    const { entries, acknowledged, largeAdds, heads } = await run.finish();
+    expect(entries).toBeGreaterThanOrEqual(acknowledged);
+    expect(acknowledged).toBeGreaterThan(20);
+    expect(largeAdds).toBeGreaterThan(0);
+    expect(heads).toBeGreaterThan(5);
+  },
+  300_000,
+);

@@ -130,8 +130,8 @@ async function allHealthy(): Promise<void> {
     );
 }
 
-test(
-  `${OPERATIONS_MIN} operations and more through ${FAULTS} faults are linearizable, and the stores end equal`,
+test.skipIf(Bun.which("go") === null)(
+  `${OPERATIONS_MIN} operations and more through ${FAULTS} faults are linearizable, and the stores end equal (needs Go)`,
   async () => {
     const history: Operation[] = [];
     const pids = ready.nodes.map(({ pid }) => pid);

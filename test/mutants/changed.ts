@@ -36,13 +36,14 @@ export type ReleaseChanges = {
   readonly releasedBugs: readonly Mutant[];
 };
 
-/** The bugs for the ci tier. `MUTANTS=PART` chooses by name instead. */
+/** The bugs for the ci tier. `MUTANTS=PART` chooses by name instead, and `MUTANTS_SINCE` names another commit. */
 export async function chosenMutants(): Promise<readonly Mutant[]> {
   const part = process.env["MUTANTS"];
   if (part !== undefined) return mutantsNamed(part);
-  const changes = await changesSince(LAST_RELEASE, ROOT);
+  const commit = process.env["MUTANTS_SINCE"] ?? LAST_RELEASE;
+  const changes = await changesSince(commit, ROOT);
   if (changes === null)
-    process.stderr.write(`note: git cannot read commit ${LAST_RELEASE}, so every bug runs\n`);
+    process.stderr.write(`note: git cannot read commit ${commit}, so every bug runs\n`);
   return affectedBy(changes, mutants);
 }
 
