@@ -17,7 +17,7 @@ const FILES = {
   "fixtures/read.txt": "",
   "test/helper.ts": "",
   "test/b.test.ts": "",
-  "docs/page.md": "",
+  "docs/repl.md": "",
   "package-lock.json": "",
   "scripts/tests/runtime.ts": "",
 };
@@ -30,7 +30,7 @@ const IMPORTED = [
   "scripts/tests/runtime.ts",
 ];
 const WHOLE = Object.keys(FILES);
-const SOURCE = WHOLE.filter((path) => !["test/b.test.ts", "docs/page.md"].includes(path));
+const SOURCE = WHOLE.filter((path) => !["test/b.test.ts", "docs/repl.md"].includes(path));
 const SPAWNS = 'Bun.spawn(["dist/cairn"]);';
 
 function keyIn(root: string, env = {}): string {
@@ -46,7 +46,7 @@ test.each([
   ["starts a thread", 'new Worker("x");', SOURCE],
   ["computes an import", "await import(name);", SOURCE],
   ["hands a path to the product", 'open("fixtures/read.txt");', SOURCE],
-  ["names a page", 'Bun.file("docs/page.md");', WHOLE],
+  ["names a page", 'Bun.file("docs/repl.md");', WHOLE],
   ["lists files", "new Bun.Glob(pattern).scanSync();", WHOLE],
   ["runs git", "Bun.$`git status`;", WHOLE],
   ["does not parse", "const (", WHOLE],
