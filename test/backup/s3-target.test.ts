@@ -214,10 +214,6 @@ test.each([
     "S3_DENIED: s3: GET key: HTTP 403 InvalidAccessKeyId: No such key.",
   ],
   [
-    s3Error(400, "AuthorizationQueryParametersError", "<Region>eu-west-1</Region>"),
-    "BAD_OPTION: s3: GET key: HTTP 400 AuthorizationQueryParametersError (the bucket is in the region eu-west-1, not us-east-1: set AWS_REGION)",
-  ],
-  [
     s3Error(301, "PermanentRedirect", "<Endpoint>s3.example.org</Endpoint>", {
       "x-amz-bucket-region": "eu-west-1",
     }),
@@ -235,6 +231,16 @@ test.each([
   await using bucket = new SmallBucket();
   bucket.intercept = () => answer;
   expect([await faultOf(bucket.target().read("key")), bucket.waits]).toEqual([expected, []]);
+});
+
+test("a bucket is followed to its region", async () => {
+  await using bucket = new SmallBucket();
+  bucket.intercept = ({ headers }) =>
+    headers.get("authorization")!.includes("/eu-west-1/")
+      ? undefined
+      : s3Error(400, "AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>");
+  await bucket.target().write("file", [DATA]);
+  expect([await bucket.target().read("file"), bucket.waits]).toEqual([DATA, []]);
 });
 
 test("an endpoint with {bucket} puts the bucket into the host, and not into the path", async () => {

@@ -25,7 +25,7 @@ function benchOf(sources: Tree, targets: Tree, followsLinks = false) {
   const sync = async (plan: Partial<CopyPlan> = {}) => {
     const copier = new Copier({
       ...{ source, target, signal, filter: filterOf(), keeps: "same-content", deletesExtra: true },
-      ...{ moves: false, isDryRun: false, retry: { waitMs: 0 }, report: async () => {}, ...plan },
+      ...{ moves: false, isDryRun: false, report: async () => {}, ...plan },
     });
     await copier.copyTree();
     return copier.tally;

@@ -272,14 +272,16 @@ describe("credentials", () => {
     S3_SESSION_TOKEN: "another",
   };
 
+  type Seen = { url: URL; headers: Record<string, string> };
+
   /** In a process of its own, because the runtime reads its environment once. */
-  async function urlsOf(accessKey: string | null, base = ""): Promise<URL[]> {
-    const urls: URL[] = [];
+  async function requestsOf(accessKey: string | null, base = ""): Promise<Seen[]> {
+    const requests: Seen[] = [];
     await using server = Bun.serve({
       hostname: "127.0.0.1",
       port: 0,
       fetch(request) {
-        urls.push(new URL(request.url));
+        requests.push({ url: new URL(request.url), headers: request.headers.toJSON() });
         return new Response(
           "<ListBucketResult><Contents><Key>log/0.p/7</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>",
         );
@@ -295,35 +297,36 @@ describe("credentials", () => {
     const script = `const { S3Target } = await import(${JSON.stringify(source)});
       await new S3Target(...${JSON.stringify(args)}).removeFolder("0.p");`;
     expect(await Bun.spawn([process.execPath, "-e", script], { env: ENVIRONMENT }).exited).toBe(0);
-    return urls;
+    return requests;
   }
 
-  const tokensOf = (urls: URL[]): unknown[] =>
-    urls.map((url) => url.searchParams.get("X-Amz-Security-Token"));
+  const tokensOf = (requests: Seen[]): unknown[] =>
+    requests.map(({ headers }) => headers["x-amz-security-token"] ?? null);
 
   test("a key from the configuration is sent without the environment's session token", async () => {
-    expect(tokensOf(await urlsOf("OWNKEY"))).toEqual([null, null]);
+    expect(tokensOf(await requestsOf("OWNKEY"))).toEqual([null, null]);
   });
 
   test("a key from the environment is sent with its token, signed as aws4 signs it", async () => {
-    const urls = await urlsOf(null, "/base/");
-    expect(tokensOf(urls)).toEqual(["a/token+=", "a/token+="]);
-    expect(urls.map((url) => url.pathname)).toEqual(["/base/bucket", "/base/bucket/log/0.p/7"]);
-    for (const [at, url] of urls.entries()) {
-      const signature = url.searchParams.get("X-Amz-Signature");
-      url.searchParams.delete("X-Amz-Signature");
-      const { path } = aws4.sign(
+    const requests = await requestsOf(null, "/base/");
+    expect(tokensOf(requests)).toEqual(["a/token+=", "a/token+="]);
+    expect(requests.map(({ url }) => url.pathname)).toEqual([
+      "/base/bucket",
+      "/base/bucket/log/0.p/7",
+    ]);
+    for (const [at, { url, headers }] of requests.entries()) {
+      const signed = aws4.sign(
         {
           method: at === 0 ? "GET" : "DELETE",
           host: url.host,
           path: url.pathname + url.search,
           service: "s3",
           region: "us-east-1",
-          signQuery: true,
+          headers: { "X-Amz-Date": headers["x-amz-date"] },
         },
         { accessKeyId: "ENVKEY", secretAccessKey: "secret", sessionToken: "a/token+=" },
       );
-      expect(path).toContain(`X-Amz-Signature=${signature}`);
+      expect(headers["authorization"]).toBe(signed.headers.Authorization);
     }
   });
 });

@@ -120,19 +120,21 @@ test("a copy in parts keeps the data, headers and tags, and never undoes a write
   });
   const head = await client.headersOf({ method: "HEAD", path: source });
   const plan = { source, head, headers: {}, conditions: {}, signal: new AbortController().signal };
-  expect(await copyInParts(client, { ...plan, path: "parts/to" }, partBytes)).toEndWith('-2"');
+  expect(await copyInParts(client, { ...plan, path: "parts/to" }, [partBytes, 3])).toEndWith('-2"');
   expect(md5(await bytesAt(sdk, Bucket, "to"))).toBe(md5(Body));
   expect(await client.headersOf({ method: "HEAD", path: "parts/to" })).toMatchObject(kept);
   expect((await sdk.getObjectTagging({ Bucket, Key: "to" })).TagSet).toEqual([
     { Key: "a b", Value: "c+" },
   ]);
+  const asOwnParts = copyInParts(client, { ...plan, path: "parts/wrong" }, [partBytes, 3], true);
+  await expect(asOwnParts).rejects.toThrow("the data is damaged");
   const send = client.send.bind(client);
   client.send = async (ask) => {
     if (ask.method === "POST" && ask.body !== undefined)
       await sdk.putObject({ Bucket, Key: "from", Body: "new" });
     return send(ask);
   };
-  const failure = await copyInParts(client, { ...plan, path: source }, partBytes).catch(
+  const failure = await copyInParts(client, { ...plan, path: source }, [partBytes, 3]).catch(
     (error) => error,
   );
   expect(failure).toMatchObject({ code: "S3_CONFLICT" });

@@ -12,6 +12,7 @@ import {
   isMarker,
 } from "../../engine/client/copier/copier.ts";
 import type { Side } from "../../engine/client/copier/side.ts";
+import type { RetryPolicy } from "../../engine/client/retry.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { retryPolicyOf, slowWorkReporter } from "../cli/long-work.ts";
 import type { AnyContext } from "../cli/spec.ts";
@@ -20,8 +21,9 @@ import { escapeLine, quoteIfUnsafe } from "./address.ts";
 export const REDRAW_MS = 250;
 const BAR_WIDTH = 20;
 
-type Plan = Omit<CopyPlan, "report" | "retry" | "signal" | "isDryRun">;
+type Plan = Omit<CopyPlan, "report" | "signal" | "isDryRun">;
 type Shown = {
+  readonly display: CopyDisplay;
   readonly hasSummary: boolean;
   /** The data goes to stdout, so nothing else may. */
   readonly isStdoutTaken?: boolean;
@@ -29,20 +31,32 @@ type Shown = {
   readonly advice?: string;
 };
 
-/** Runs `work`. Throws FAILED at its end if any name failed. */
-export async function runCopier(
-  ctx: AnyContext,
-  plan: Plan,
-  { hasSummary, isStdoutTaken = false, advice = "" }: Shown,
-  work: (copier: Copier) => Promise<void>,
-): Promise<void> {
-  const { signal, options } = ctx;
-  const [isDryRun, isQuiet] = [options["dry-run"] === true, options["quiet"] === true];
+/** The progress bar, and what prints its lines without tearing it. */
+export type CopyDisplay = {
+  readonly bar: LiveBlock;
+  readonly retry: RetryPolicy;
+  logLine(line: string): void;
+};
+
+export function displayOf(ctx: AnyContext): CopyDisplay {
   const bar = new LiveBlock(process.stderr);
   const logLine = (line: string): void => {
     bar.clear();
     ctx.logLine(line);
   };
+  const retry = { ...retryPolicyOf({ timeoutMs: ctx.timeoutMs, logLine }), signal: ctx.signal };
+  return { bar, logLine, retry };
+}
+
+/** Runs `work`. Throws FAILED at its end if any name failed. */
+export async function runCopier(
+  ctx: AnyContext,
+  plan: Plan,
+  { display: { bar, logLine }, hasSummary, isStdoutTaken = false, advice = "" }: Shown,
+  work: (copier: Copier) => Promise<void>,
+): Promise<void> {
+  const { signal, options } = ctx;
+  const [isDryRun, isQuiet] = [options["dry-run"] === true, options["quiet"] === true];
   const report = async (event: CopyEvent): Promise<void> => {
     if (event.kind === "failed") return logLine(`failed: ${escapeLine(event.error.message)}`);
     if (event.kind === "skipped")
@@ -53,8 +67,7 @@ export async function runCopier(
     await ctx.answer(isDryRun ? { ...result.row, dryRun: true } : result.row, result.text);
     if (process.stdout.isTTY) draw();
   };
-  const retry = retryPolicyOf({ timeoutMs: ctx.timeoutMs, logLine });
-  const copier = new Copier({ ...plan, isDryRun, retry, signal, report });
+  const copier = new Copier({ ...plan, isDryRun, signal, report });
   const { tally } = copier;
   const startMs = performance.now();
   const notify = slowWorkReporter(logLine);

@@ -10,12 +10,14 @@ import { DirectorySide } from "../../engine/client/copier/directory.ts";
 import type { Content, Side, Written } from "../../engine/client/copier/side.ts";
 import { localError, statOrNull } from "../../engine/client/copier/walk.ts";
 import { isSameBucket, OtherStore } from "../../engine/client/other-store.ts";
+import { withRetries } from "../../engine/client/retry.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
+import { retryPolicyOf } from "../cli/long-work.ts";
 import { Refusal } from "../cli/refusal.ts";
 import type { AnyContext } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
 import { filterIn, headersIn, rejectVersionId } from "./copy-options.ts";
-import { runCopier } from "./copy-output.ts";
+import { displayOf, runCopier } from "./copy-output.ts";
 import {
   type BucketPlace,
   corrected,
@@ -84,19 +86,24 @@ const needsRecursive = (typed: TypedPlaces, code: "USAGE" | "NOT_FOUND"): Refusa
 /** What the options say about the copy and both of its sides. */
 function settingsOf(ctx: AnyContext, verb: CopyVerb) {
   const { options, signal } = ctx;
+  const display = displayOf(ctx);
+  const { retry } = display;
   const versionId = options["version-id"];
   const compares = options["size-only"] ? "same-size" : "same-content";
   const keeps = options["no-overwrite"] ? "all" : isSyncVerb(verb) ? compares : "none";
   return {
+    display,
     plan: { keeps, moves: verb === "mv", deletesExtra: options["delete"] === true },
     reading: {
       signal,
+      retry,
       versionId: typeof versionId === "string" ? versionId : undefined,
       // A move would delete files outside the directory.
       followsLinks: verb !== "put" && verb !== "mv" && options["no-follow-symlinks"] !== true,
     },
     writing: {
       signal,
+      retry,
       headers: headersIn(options),
       guessesType: verb !== "put",
       ifAbsent:
@@ -119,8 +126,8 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   if (!isBucket(to) && statOrNull(to.path)?.isDirectory() === false)
     throw usage(`${quoteIfUnsafe(to.path)} is not a directory`);
   const clientOf = await clientsOf(ctx, request);
-  if (isBucket(to)) await mustExist(clientOf(to), to.bucket);
-  const { plan, reading, writing } = settingsOf(ctx, verb);
+  if (isBucket(to)) await mustExist(ctx, clientOf(to), to.bucket);
+  const { display, plan, reading, writing } = settingsOf(ctx, verb);
   const sideOf = (place: Place, options: typeof reading | typeof writing): Side =>
     isBucket(place)
       ? new BucketSide(clientOf(place), folderOf(place), options)
@@ -135,8 +142,11 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   const sides = { source: sideOf(from, reading), target: sideOf(to, writing) };
   const advice =
     verb === "mirror" && writing.ifAbsent ? "; only --overwrite replaces what differs" : "";
-  await runCopier(ctx, { ...plan, ...sides, filter }, { hasSummary: true, advice }, (copier) =>
-    copier.copyTree(),
+  await runCopier(
+    ctx,
+    { ...plan, ...sides, filter },
+    { display, hasSummary: true, advice },
+    (copier) => copier.copyTree(),
   );
 }
 
@@ -175,12 +185,22 @@ async function isOneStore(
   if (!isBucket(from) || from.store === to.store) return true;
   if (ctx.options["dry-run"] === true) return false;
   const clientOf = await clientsOf(ctx, request);
-  return isSameBucket(clientOf(from), clientOf(to), `${to.bucket}/${folderOf(to).prefix}`);
+  const folder = `${to.bucket}/${folderOf(to).prefix}`;
+  const isSame = await withRetries(retryPolicyOf(ctx), () =>
+    isSameBucket(clientOf(from), clientOf(to), folder),
+  );
+  // A move onto itself would delete the only copy.
+  if (isSame === null && request.verb === "mv")
+    throw new EngineError(
+      "S3_DENIED",
+      "the keys may not begin and list an upload, which would show whether both buckets are the same; use `s3 cp`, and delete the source yourself",
+    );
+  return isSame === true;
 }
 
 /** Fails once for a missing bucket, instead of once for each file. A key may write without the right to ask. */
-async function mustExist(client: S3Client, bucket: string): Promise<void> {
-  if ((await hasBucket(client, bucket)) !== false) return;
+async function mustExist(ctx: AnyContext, client: S3Client, bucket: string): Promise<void> {
+  if ((await withRetries(retryPolicyOf(ctx), () => hasBucket(client, bucket))) !== false) return;
   const name = quoteIfUnsafe(bucket);
   if (client instanceof OtherStore)
     throw new EngineError(
@@ -199,19 +219,16 @@ async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
     ? isFolderKey(to)
     : !isStream(to) && (to.path.endsWith("/") || statOrNull(to.path)?.isDirectory() === true);
   if (isBucket(from) && fromName === "")
-    await mustExist((await clientsOf(ctx, request))(from), from.bucket);
+    await mustExist(ctx, (await clientsOf(ctx, request))(from), from.bucket);
   if (fromName === "" || (name === "" && isInto)) throw needsRecursive(typed, "USAGE");
   const toName = isBucket(to) ? keyInto(to, name) : isInto ? name : to.path;
   const isSame = isBucket(from) && isBucket(to) && from.bucket === to.bucket && fromName === toName;
-  if (
-    isSame &&
-    (verb === "mv" || (from.store !== to.store && (await isOneStore(ctx, request, to))))
-  )
+  if (isSame && (verb === "mv" || from.store !== to.store) && (await isOneStore(ctx, request, to)))
     throw usage(`${quoteIfUnsafe(typed.source)} is also the target`);
   const filter = filterIn(ctx);
   if (!filter.accepts(name)) return ctx.logLine(`skipped ${quoteIfUnsafe(typed.source)}: excluded`);
   const clientOf = await clientsOf(ctx, request);
-  const { plan, reading, writing } = settingsOf(ctx, verb);
+  const { display, plan, reading, writing } = settingsOf(ctx, verb);
   const source = isBucket(from)
     ? new BucketSide(clientOf(from), { bucket: from.bucket, prefix: "" }, reading)
     : new DirectorySide(null, reading);
@@ -221,7 +238,7 @@ async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
       ? new StdoutSide(ctx)
       : new DirectorySide(isInto ? to.path : null, writing);
   const isStdoutTaken = isStream(to) && ctx.options["dry-run"] !== true;
-  const shown = { hasSummary: false, isStdoutTaken };
+  const shown = { display, hasSummary: false, isStdoutTaken };
   try {
     await runCopier(ctx, { ...plan, source, target, filter }, shown, async (copier) => {
       await copier.copyOne(fromName, toName);
@@ -230,7 +247,7 @@ async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
     });
   } catch (error) {
     if (!(error instanceof EngineError) || error.code !== "NOT_FOUND") throw error;
-    if (isBucket(to)) await mustExist(clientOf(to), to.bucket);
+    if (isBucket(to)) await mustExist(ctx, clientOf(to), to.bucket);
     const isFolder =
       isBucket(from) && !reading.versionId && (await hasKeysBelow(clientOf(from), from));
     throw isFolder ? needsRecursive(typed, "NOT_FOUND") : error;

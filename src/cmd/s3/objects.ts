@@ -32,7 +32,7 @@ import {
   selectionOptions,
   versionOption,
 } from "./copy-options.ts";
-import { runCopier } from "./copy-output.ts";
+import { displayOf, runCopier } from "./copy-output.ts";
 import { folderOf, hasKeysBelow, lastStep } from "./places.ts";
 
 const EXPIRES_MS_MAX = 7 * 86_400_000;
@@ -267,13 +267,18 @@ async function deleteFolders(
   const { signal } = ctx;
   const filter = filterIn(ctx);
   const failures: EngineError[] = [];
+  const display = displayOf(ctx);
   for (const folder of folders) {
-    const side = new BucketSide(client, folder, { signal, mayBeMissing: true });
+    const side = new BucketSide(client, folder, {
+      signal,
+      mayBeMissing: true,
+      retry: display.retry,
+    });
     async function* whateverTheyHold(): AsyncGenerator<Entry> {
       for await (const entry of side.list(filter)) yield { ...entry, stamp: "" };
     }
     const plan = { source: side, target: side, filter, moves: false, deletesExtra: false };
-    await runCopier(ctx, { ...plan, keeps: "none" }, { hasSummary: false }, (copier) =>
+    await runCopier(ctx, { ...plan, keeps: "none" }, { display, hasSummary: false }, (copier) =>
       copier.removeAll(side, whateverTheyHold()),
     ).catch((error: unknown) => {
       if (!(error instanceof EngineError) || error.code !== "FAILED") throw error;

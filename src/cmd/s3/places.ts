@@ -6,6 +6,7 @@ import { fromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { BucketPrefix } from "../../engine/client/copier/bucket.ts";
 import { statOrNull } from "../../engine/client/copier/walk.ts";
+import { OtherStore } from "../../engine/client/other-store.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import type { Grant } from "../../engine/s3/api/auth/keys.ts";
 import { type CommandWords, Refusal } from "../cli/refusal.ts";
@@ -183,7 +184,10 @@ async function fitsBuckets(
   if (isTree) return hasKeysBelow(client, from);
   const { bucket, key } = from;
   if (key === "" || (bucket === to.bucket && key === keyInto(to, lastStep(key)))) return false;
-  return (await succeeds(client.headersOf({ method: "HEAD", path: `${bucket}/${key}` }))) === true;
+  return (
+    (await succeeds(client, client.headersOf({ method: "HEAD", path: `${bucket}/${key}` }))) ===
+    true
+  );
 }
 
 export const lastStep = (path: string): string => path.slice(path.lastIndexOf("/") + 1);
@@ -195,12 +199,12 @@ export const keyInto = (to: BucketPlace, name: string): string =>
 export async function hasKeysBelow(client: S3Client, place: BucketPlace): Promise<boolean> {
   const query = { "list-type": "2", "max-keys": "1", prefix: folderOf(place).prefix };
   const listing = client.xml({ method: "GET", path: place.bucket, query }, "ListBucketResult");
-  return (await succeeds(listing)) === true && (await listing).all("Contents").length > 0;
+  return (await succeeds(client, listing)) === true && (await listing).all("Contents").length > 0;
 }
 
 /** Whether a bucket exists, or null if the access key may not ask. */
 export const hasBucket = (client: S3Client, bucket: string): Promise<boolean | null> =>
-  succeeds(client.headersOf({ method: "HEAD", path: bucket }));
+  succeeds(client, client.headersOf({ method: "HEAD", path: bucket }));
 
 /** Whether the access key's grants allow writing to a bucket of that name. */
 async function mayWrite(client: S3Client, name: string): Promise<boolean> {
@@ -210,12 +214,14 @@ async function mayWrite(client: S3Client, name: string): Promise<boolean> {
 }
 
 /** Whether a request finds what it asks for, or null if it is denied. */
-const succeeds = (request: Promise<unknown>): Promise<boolean | null> =>
+const succeeds = (client: S3Client, request: Promise<unknown>): Promise<boolean | null> =>
   request.then(
     () => true,
     (error: unknown) => {
       const code = error instanceof EngineError ? error.code : null;
-      if (code === "NOT_FOUND" || code === "USAGE") return false;
+      // Cairn answers 400 for an invalid name, but other stores also for an expired token.
+      if (code === "NOT_FOUND" || (code === "USAGE" && !(client instanceof OtherStore)))
+        return false;
       if (code === "S3_DENIED") return null;
       throw error;
     },

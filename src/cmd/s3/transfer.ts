@@ -7,7 +7,14 @@ import { statOrNull } from "../../engine/client/copier/walk.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import { Refusal } from "../cli/refusal.ts";
 import type { AnyContext, CommandSpec } from "../cli/spec.ts";
-import { nodeOption, objectArg, openS3Client, S3_ERRORS, splitObjectPath } from "./address.ts";
+import {
+  findS3Access,
+  nodeOption,
+  objectArg,
+  openS3Client,
+  S3_ERRORS,
+  splitObjectPath,
+} from "./address.ts";
 import { type CopyVerb, copyPlaces, isSyncVerb } from "./copy.ts";
 import {
   contentTypeOption,
@@ -37,7 +44,7 @@ import {
 const WRITE_ERRORS = [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"];
 const STORE_HINTS = {
   S3_DENIED:
-    "a URL's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; that of s3:// is CAIRN_S3_KEY if set, and `cairn s3 key list` shows its rights",
+    "a URL's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else that of AWS_PROFILE; that of s3:// is CAIRN_S3_KEY if set, and `cairn s3 key list` shows its rights",
   UNAVAILABLE: "check the address in the message; if it is this cluster's, see `cairn status`",
 };
 const COPY_HINTS = {
@@ -80,7 +87,11 @@ async function transfer(ctx: AnyContext, verb: CopyVerb, ...args: unknown[]): Pr
   const { cluster, timeoutMs } = ctx;
   let opening: Promise<S3Client> | undefined;
   const client = (): Promise<S3Client> => {
-    opening ??= openS3Client({ cluster, timeoutMs, options });
+    opening ??= openS3Client({ cluster, timeoutMs, options }).then((opened) => {
+      // A copy outlives the node that it began with.
+      opened.relocate = () => findS3Access({ cluster, timeoutMs, options });
+      return opened;
+    });
     return opening;
   };
   const read = async (): Promise<Places> => {
@@ -178,7 +189,8 @@ const s3Mv: CommandSpec = {
   spellings: ["s3 move"],
   finishesUnread: true,
   summary: "Move files and objects to, from or between buckets",
-  details: "Each source is deleted once its copy is complete, unless it has changed meanwhile.",
+  details:
+    "Each source is deleted once its copy is complete and checked, unless it has changed meanwhile.",
   args: PLACE_ARGS,
   options: [
     recursiveOption("move everything below the source, except symbolic links"),

@@ -1,47 +1,75 @@
 /**
- * A client for another S3 store than this cluster, with the key and region that a backup's target has.
+ * The client for another S3 store than this cluster: of copies, imports, backups and a published log.
+ * It follows a bucket to its region, but no redirect, so that data goes only where the user has sent it.
  */
 import { randomUUID } from "node:crypto";
+import { Agent, type IncomingMessage } from "node:http";
+import { Agent as TlsAgent } from "node:https";
+import { unescape as unescapePath } from "node:querystring";
+import { getCACertificates } from "node:tls";
 import { EngineError } from "../base/errors.ts";
+import type { S3Access } from "../node/config/publish-config.ts";
+import { clientTls } from "../node/http/client-trust.ts";
+import { isLoopback } from "../node/os/endpoint.ts";
 import type { XmlElement } from "../s3/api/body/xml.ts";
 import { S3Error } from "../s3/api/errors.ts";
 import { HttpRefusal, isTransient } from "./retry.ts";
 import { S3Client, type S3ClientRequest } from "./s3.ts";
-import { resolveAccess, targetTls } from "./target/s3-prefix.ts";
+import { S3Refusal } from "./s3-refusal.ts";
+import { resolveAccess, type StoreAccess } from "./store-access.ts";
 
 /** The `Server` headers of the stores whose listings need no sorting. */
 const ORDERED_SERVERS: readonly unknown[] = ["AmazonS3", "MinIO"];
+/** The end of an endpoint of AWS, where each region has its own. */
+const AWS_HOST =
+  /(?<=[/.])s3(\.dualstack)?(?:[.-][a-z]{2}(?:-[a-z]+)+-\d+)?(\.amazonaws\.com(?:\.cn)?)$/;
+const KEEP_ALIVE_MS = 5_000;
+/** By protocol, the agents that follow the proxy settings. All clients share their connections. */
+const proxyAgents = new Map<string, Agent>();
+
+/** What the target of a backup or a log has beyond a URL. Its requests follow the proxy settings. */
+export type TargetSettings = Partial<S3Access> & { readonly name: string };
+
+/** The origin that serves a region, if it is not the same for all. */
+export const originInRegion = (origin: string, region: string): string =>
+  origin.replace(AWS_HOST, `s3$1.${region}$2`);
 
 export class OtherStore extends S3Client {
   override listsInOrder = false;
   /** The endpoint as it was given. */
   readonly url: string;
   readonly accessKey: string;
-  private readonly sessionToken: string | null;
-  private readonly hasBucketInHost: boolean;
+  private readonly store: StoreAccess;
+  private readonly followsProxy: boolean;
   private keepsLeadingSlash: boolean | null = null;
 
-  /** `bucket` replaces `{bucket}` in the host name. Throws BAD_OPTION if the environment has no key. */
-  constructor(url: string, bucket: string, idleMs: number) {
-    const { endpoint, namesBucket, sessionToken, ...key } = resolveAccess(
-      { name: "the other store", bucket },
-      { endpoint: url, region: null, accessKey: null, secretKey: null },
-    );
-    super({ ...key, url: endpoint.origin }, idleMs);
-    this.url = url;
-    this.accessKey = key.accessKey;
-    this.sessionToken = sessionToken;
-    this.hasBucketInHost = namesBucket;
+  /** `bucket` replaces `{bucket}` in the host name. Throws BAD_OPTION if there is no endpoint or key. */
+  constructor(where: string | TargetSettings, bucket: string, idleMs: number) {
+    const given = typeof where === "string" ? { name: "the other store", endpoint: where } : where;
+    const store = resolveAccess(given.name, bucket, given);
+    super({ ...store, url: store.endpoint.origin }, idleMs);
+    this.url = store.url;
+    this.accessKey = store.accessKey;
+    this.store = store;
+    this.followsProxy = typeof where !== "string";
+  }
+
+  /** Where the requests go. */
+  get origin(): string {
+    return this.access.url;
   }
 
   override sign(request: S3ClientRequest): ReturnType<S3Client["sign"]> {
-    const token = this.sessionToken === null ? {} : { "x-amz-security-token": this.sessionToken };
-    const path = this.hasBucketInHost ? request.path.replace(/^[^/]*\/?/, "") : request.path;
+    const { endpoint, namesBucket, sessionToken } = this.store;
+    const token = sessionToken === null ? {} : { "x-amz-security-token": sessionToken };
+    const base = endpoint.pathname.split("/").filter((step) => step !== "");
+    const steps = request.path.split("/").slice(namesBucket ? 1 : 0);
+    const path = [...base.map(unescapePath), ...steps].join("/");
     return super.sign({ ...request, path, headers: { ...request.headers, ...token } });
   }
 
   /** Refuses to write a key with a leading slash to a store that would take it for the key without. */
-  override async send(request: S3ClientRequest): ReturnType<S3Client["send"]> {
+  override async send(request: S3ClientRequest): Promise<IncomingMessage> {
     const [, bucket] = /^([^/]+)\/\//.exec(request.path) ?? [];
     if (bucket !== undefined && !["GET", "HEAD"].includes(request.method)) {
       this.keepsLeadingSlash ??= await this.takesSlashAsKey(bucket);
@@ -51,9 +79,41 @@ export class OtherStore extends S3Client {
           `${this.subjectOf(request.path)}the store drops a key's leading slash, so this would change another object`,
         );
     }
-    const response = await super.send(request);
+    const response = await super.send(request).catch(async (error: unknown) => {
+      const refusal = await this.explained(request, error);
+      if (!(refusal instanceof S3Refusal && this.followRegion(refusal))) throw refusal;
+      // Only the caller can begin a stream again.
+      if (request.stream !== undefined) throw new EngineError("UNAVAILABLE", refusal.message);
+      return super.send(request);
+    });
     this.listsInOrder = ORDERED_SERVERS.includes(response.headers["server"]);
     return response;
+  }
+
+  /** The answer to a HEAD has no error document, so a GET asks whether the region or the key is at fault. */
+  private async explained({ method, path }: S3ClientRequest, error: unknown): Promise<unknown> {
+    const isBare = (each: unknown): boolean =>
+      each instanceof S3Refusal && each.answer.status <= 400 && each.region === null;
+    if (method !== "HEAD" || !isBare(error)) return error;
+    const [bucket = ""] = path.split("/");
+    const query = { "list-type": "2", "max-keys": "1" };
+    return super.send({ method: "GET", path: bucket, query }).then(
+      (response) => {
+        response.resume();
+        return error;
+      },
+      (other: unknown) =>
+        other instanceof S3Refusal && other.answer.status <= 400 ? other : error,
+    );
+  }
+
+  /** Moves to the region that a refusal names, and says whether that may help. */
+  private followRegion({ region, answer }: S3Refusal): boolean {
+    if (region === null) return false;
+    const url = originInRegion(this.store.endpoint.origin, region);
+    if (answer.status !== 400 && url === this.store.endpoint.origin) return false;
+    this.moveTo({ ...this.access, url, region });
+    return true;
   }
 
   /** A store that drops the slash answers for the bucket, or refuses the request. */
@@ -78,9 +138,26 @@ export class OtherStore extends S3Client {
     });
   }
 
-  protected override tls(): Promise<object> {
-    return targetTls();
+  /** The store may be a public service, so the public CAs are trusted beside the cluster's. */
+  protected override async connectionTo(url: string): Promise<object> {
+    const { protocol, hostname } = new URL(url);
+    const tls: Bun.TLSOptions = protocol === "https:" ? await clientTls() : {};
+    const isDirect = !this.followsProxy || isLoopback(hostname.replace(/^\[|\]$/g, ""));
+    return {
+      ...tls,
+      ...(tls.ca !== undefined && { ca: [tls.ca, ...getCACertificates()] }),
+      ...(!isDirect && { agent: proxyAgentFor(protocol) }),
+    };
   }
+}
+
+function proxyAgentFor(protocol: string): Agent {
+  const options = { keepAlive: true, timeout: KEEP_ALIVE_MS, proxyEnv: process.env };
+  const agent =
+    proxyAgents.get(protocol) ??
+    (protocol === "https:" ? new TlsAgent(options) : new Agent(options));
+  proxyAgents.set(protocol, agent);
+  return agent;
 }
 
 /** Resolves to null if the server refuses the request for good. */
@@ -91,21 +168,25 @@ export const unlessRefused = <T>(request: Promise<T>): Promise<T | null> =>
   });
 
 /**
- * Whether both clients reach the same bucket. A store has many addresses, so this begins an empty upload
- * in the target, looks for it in the source, and aborts it.
+ * Whether both clients reach the same bucket, or null if a store refuses to tell. A store has many
+ * addresses, so this begins an empty upload in the target, looks for it in the source, and aborts it.
  */
 export async function isSameBucket(
   source: S3Client,
   target: S3Client,
   folder: string,
-): Promise<boolean> {
+): Promise<boolean | null> {
   const path = `${folder}cairn-probe-${randomUUID()}`;
   const begin = { method: "POST", path, query: { uploads: "" } };
   const begun = await unlessRefused(target.xml(begin, "InitiateMultipartUploadResult"));
-  if (begun === null) return false;
+  if (begun === null) return null;
   const query = { uploadId: begun.required("UploadId") };
   try {
-    return (await unlessRefused(source.headersOf({ method: "GET", path, query }))) !== null;
+    await source.headersOf({ method: "GET", path, query });
+    return true;
+  } catch (error) {
+    if (!(error instanceof HttpRefusal) || isTransient(error)) throw error;
+    return error.answer.status === 403 ? null : false;
   } finally {
     await unlessRefused(target.headersOf({ method: "DELETE", path, query }));
   }

@@ -1,5 +1,5 @@
 /**
- * Retries requests to a gateway, a log or a witness after transient errors, as during an election,
+ * Retries requests to an S3 store, a log or a witness after transient errors, as during an election,
  * under a rate limit or behind a cache. A request that still fails at the end proves nothing.
  */
 
@@ -12,7 +12,21 @@ import type { S3RefusalReason } from "../s3/api/errors.ts";
 const FIRST_WAIT_MS = 100;
 const USUAL_WAIT_MS_MAX = 2_000;
 const ASKED_WAIT_MS_MAX = 120_000;
-const PASSING_STATUSES: readonly number[] = [408, 429, 500, 502, 503, 504];
+/** Every other status from 500 on may pass. */
+const LASTING_STATUSES: readonly number[] = [501, 505];
+const PASSING_STATUSES: readonly number[] = [408, 429];
+/** These codes of S3 may come with another status, although the same request may succeed later. */
+const PASSING_CODES: readonly unknown[] = [
+  "RequestTimeout",
+  "SlowDown",
+  "Throttling",
+  "ThrottlingException",
+  "RequestLimitExceeded",
+  "OperationAborted",
+  "ConditionalRequestConflict",
+  "BadDigest",
+  "IncompleteBody",
+];
 /** The minimum attempts per request in a long job such as an audit, even if `Retry-After` exceeds the timeout. */
 export const REQUEST_TRIES_MIN = 3;
 
@@ -25,6 +39,8 @@ export type RetryPolicy = {
   /** Receives progress messages, and may drop most of them. */
   readonly progress?: (text: () => string) => void;
   readonly clock?: Clock;
+  /** Ends the retries. */
+  readonly signal?: AbortSignal;
 };
 
 /** Parses `Retry-After` into milliseconds. It has seconds, or a date by the server's clock (RFC 9110, 10.2.3). */
@@ -71,12 +87,20 @@ export function rejectHtmlBody<Body extends Uint8Array | null>(body: Body): Body
   return body;
 }
 
+export const isStoreFull = ({ answer }: HttpRefusal): boolean =>
+  answer.status === 507 || /QuotaExceeded|StorageFull/.test(answer.s3Code ?? "");
+
 export function isTransient(error: EngineError): boolean {
   // Retrying is useless: a log without a first checkpoint waits for its operator.
   if (error.code === "LOG_UNINITIALISED") return false;
-  if (error instanceof HttpRefusal) return PASSING_STATUSES.includes(error.answer.status);
-  return error.row.retryable;
+  if (!(error instanceof HttpRefusal)) return error.row.retryable;
+  const { status, s3Code } = error.answer;
+  if (isStoreFull(error) || LASTING_STATUSES.includes(status)) return false;
+  return status >= 500 || PASSING_STATUSES.includes(status) || PASSING_CODES.includes(s3Code);
 }
+
+/** The last error of a request whose retries ran out. The work around that request is not retried for it. */
+class RetriesSpent extends EngineError {}
 
 /** Without a policy, it asks once. */
 export async function withRetries<T>(
@@ -84,21 +108,24 @@ export async function withRetries<T>(
   ask: () => Promise<T>,
 ): Promise<T> {
   if (retryPolicy === undefined) return ask();
-  const { waitMs, triesMin = 1, progress, clock = REAL_CLOCK } = retryPolicy;
+  const { waitMs, triesMin = 1, progress, clock = REAL_CLOCK, signal } = retryPolicy;
   const untilMs = clock.nowMs() + waitMs;
   for (let tries = 1; ; tries++) {
     try {
       return await ask();
     } catch (error) {
       if (!(error instanceof EngineError && isTransient(error))) throw error;
+      if (error instanceof RetriesSpent) throw error;
+      signal?.throwIfAborted();
       const leftMs = tries < triesMin ? ASKED_WAIT_MS_MAX : untilMs - clock.nowMs();
       // Report a bare HTTP status (FAILED) as UNAVAILABLE. An error code from the server is kept.
       const code = error.code === "FAILED" ? "UNAVAILABLE" : error.code;
-      if (leftMs <= 0) throw new EngineError(code, error.message, { cause: error });
+      if (leftMs <= 0) throw new RetriesSpent(code, error.message, { cause: error });
       progress?.(() => `trying again: ${error.message}`);
       const usualMs = Math.min(USUAL_WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** (tries - 1));
       const askedMs = error instanceof HttpRefusal ? (error.answer.retryAfterMs ?? 0) : 0;
       await clock.pause(Math.min(leftMs, Math.max(usualMs, askedMs)));
+      signal?.throwIfAborted();
     }
   }
 }

@@ -3,12 +3,12 @@
  * It uses `node:http`, because `fetch` would normalise keys such as `a/../b`.
  */
 
-import { type IncomingMessage, request } from "node:http";
+import { type ClientRequest, type IncomingMessage, request } from "node:http";
 import { request as requestTls } from "node:https";
 import { pipeline } from "node:stream/promises";
 import { HOST_HEADER, RELAY_PATH } from "../admin/table.ts";
 import { joinBytes, utf8 } from "../base/bytes.ts";
-import { EngineError, type ErrorCode } from "../base/errors.ts";
+import { EngineError } from "../base/errors.ts";
 import { clientTlsFor } from "../node/http/client-trust.ts";
 import { relayHeaders, tlsTrustError } from "../node/http/fetch-node.ts";
 import type { S3Credentials } from "../s3/api/auth/keys.ts";
@@ -27,32 +27,15 @@ import {
 } from "../s3/api/auth/sigv4.ts";
 import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
-import { leaderError, reasonOfRefusal } from "../s3/api/errors.ts";
 import { encodePath } from "../s3/api/request.ts";
-import { HttpRefusal, isTransient, retryAfterMsOf } from "./retry.ts";
+import { HttpRefusal, isTransient } from "./retry.ts";
+import { S3Refusal } from "./s3-refusal.ts";
 
 /** The size limit of an XML response, which allows for a page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 /** A header with U+3000, as the bytes of its UTF-8. */
 const SPACE_PROBE = { "x-cairn-space": "a\xe3\x80\x80b" };
-const CODES: Readonly<Record<number, ErrorCode>> = {
-  400: "USAGE",
-  403: "S3_DENIED",
-  404: "NOT_FOUND",
-  409: "S3_CONFLICT",
-  412: "S3_CONFLICT",
-  503: "UNAVAILABLE",
-  507: "CHUNK_FULL",
-};
-
-/** What a status means in the answer to HEAD, which has no error document. */
-const HEAD_REASONS: Readonly<Record<number, string>> = {
-  400: "the name or the version is invalid, or the object is encrypted with a key of its owner",
-  403: "access is denied",
-  404: "it does not exist",
-  405: "that version is a delete marker",
-};
 
 export type S3Access = S3Credentials & {
   readonly url: string;
@@ -74,7 +57,16 @@ export type S3ClientRequest = {
   readonly payloadHash?: string;
   /** Extra time added to the idle timeout, for a request on which the server works silently. */
   readonly workMs?: number;
+  /** Ends the request, and the body of its response. */
+  readonly signal?: AbortSignal | undefined;
 };
+
+/** The cause of an UNAVAILABLE if the server has sent nothing for too long. */
+export class SilenceError extends Error {
+  constructor(idleMs: number) {
+    super(`silent for ${idleMs} ms`);
+  }
+}
 
 export const versionQuery = (id: string | undefined): Record<string, string> =>
   id === undefined ? {} : { versionId: id };
@@ -86,9 +78,11 @@ export class S3Client {
   relocate: (() => Promise<S3Access>) | null = null;
   /** Whether the store is known to list keys in the order of their bytes. */
   listsInOrder = true;
-  private access: S3Access;
+  protected access: S3Access;
   /** How long the server may stay silent. */
   private readonly idleMs: number;
+  /** The same for the body of each response. */
+  private readonly bodyIdleMs = new WeakMap<IncomingMessage, number>();
   private host = "";
   /** The relay's path prefix. The relay strips it, so it is not signed. */
   private relayPath = "";
@@ -103,7 +97,7 @@ export class S3Client {
     this.moveTo(access);
   }
 
-  private moveTo(access: S3Access): void {
+  protected moveTo(access: S3Access): void {
     const { host, pathname } = new URL(access.url);
     [this.access, this.host, this.keyed] = [access, host, null];
     this.relayPath = pathname.startsWith(RELAY_PATH) ? pathname : "";
@@ -173,18 +167,20 @@ export class S3Client {
     );
     const body = typeof params.body === "string" ? utf8(params.body) : params.body;
     const length = { "content-length": String((stream ?? body)?.length ?? 0) };
-    const { url } = this.access;
+    const { url, region } = this.access;
     const relayed = this.relayPath === "" ? {} : { ...relayHeaders(url), [HOST_HEADER]: this.host };
     const path = this.relayPath + target;
-    const options = { method: params.method, path, headers: { ...headers, ...length, ...relayed } };
-    const tls = url.startsWith("https:") ? await this.tls() : null;
+    const timeout = Math.min(Math.ceil(this.idleMs + (params.workMs ?? 0)), TIMER_MS_MAX);
+    const options = {
+      ...{ method: params.method, path, headers: { ...headers, ...length, ...relayed }, timeout },
+      ...(await this.connectionTo(url)),
+    };
+    params.signal?.throwIfAborted();
+    const sent = url.startsWith("https:") ? requestTls(url, options) : request(url, options);
+    endOnAbort(sent, params.signal);
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      const sent =
-        tls === null
-          ? request(url, options, resolve)
-          : requestTls(url, { ...options, ...tls }, resolve);
-      const idleMs = Math.min(this.idleMs + (params.workMs ?? 0), TIMER_MS_MAX);
-      sent.setTimeout(idleMs, () => sent.destroy(new Error(`silent for ${idleMs} ms`)));
+      sent.once("response", resolve);
+      sent.setTimeout(timeout, () => sent.destroy(new SilenceError(timeout)));
       sent.on("error", (cause) => reject(tlsTrustError(url, cause) ?? this.broken(cause)));
       if (stream === undefined) return void sent.end(body);
       async function* parts(): AsyncGenerator<Uint8Array> {
@@ -197,18 +193,32 @@ export class S3Client {
       }
       pipeline(parts, sent).catch((cause: unknown) => reject(this.broken(cause)));
     });
-    const status = response.statusCode ?? 0;
-    if (status < 300) return response;
-    const error = await this.document(response, "Error").catch(() => null);
-    throw refusal(params.method, this.subjectOf(params.path), response, error);
+    // From here on `pieces` keeps the time, since the reader may be slow.
+    sent.setTimeout(0);
+    this.bodyIdleMs.set(response, timeout);
+    if ((response.statusCode ?? 0) < 300) return response;
+    const document = await this.whole(response).catch(() => new Uint8Array(0));
+    if (!sent.writableFinished) sent.destroy();
+    const subject = this.subjectOf(params.path);
+    throw new S3Refusal({ method: params.method, subject, region }, response, document);
   }
 
-  /** Streams a response's body. Throws UNAVAILABLE if it is cut short. */
+  /** Streams a response's body. Throws UNAVAILABLE if it is cut short, or stalls while the reader waits. */
   async *pieces(response: IncomingMessage): AsyncGenerator<Uint8Array> {
+    const idleMs = this.bodyIdleMs.get(response) || TIMER_MS_MAX;
+    let isWaiting = true;
+    const timer = setTimeout(() => isWaiting && response.destroy(new SilenceError(idleMs)), idleMs);
     try {
-      yield* response;
+      for await (const piece of response) {
+        isWaiting = false;
+        yield piece;
+        isWaiting = true;
+        timer.refresh();
+      }
     } catch (cause) {
       throw this.broken(cause);
+    } finally {
+      clearTimeout(timer);
     }
   }
 
@@ -220,10 +230,11 @@ export class S3Client {
   /** Sends a request and parses the XML. A long copy or completion may report an error with status 200. */
   async xml(request: S3ClientRequest, root: string): Promise<XmlElement> {
     const response = await this.send(request);
-    const found = await this.document(response, root, "Error");
-    if (found.name === "Error")
-      throw refusal(request.method, this.subjectOf(request.path), response, found);
-    return found;
+    const body = await this.whole(response);
+    const found = parseXml(body, root, "Error");
+    if (found.name !== "Error") return found;
+    const subject = this.subjectOf(request.path);
+    throw new S3Refusal({ ...request, subject, region: this.access.region }, response, body);
   }
 
   /** Sends a request and returns the whole body, whose size is limited. */
@@ -236,8 +247,9 @@ export class S3Client {
     return path === "" ? "" : `${JSON.stringify(path)}: `;
   }
 
-  protected tls(): Promise<object> {
-    return clientTlsFor(this.access.url);
+  /** The options of a connection, such as those of TLS. */
+  protected async connectionTo(url: string): Promise<object> {
+    return url.startsWith("https:") ? clientTlsFor(url) : {};
   }
 
   /** Finds out `collapsesSpaces` by a request that changes nothing, since a stream cannot be sent twice. */
@@ -247,10 +259,6 @@ export class S3Client {
     const outcome = await this.headersOf(probe).catch((error: unknown) => error);
     if (outcome instanceof EngineError && isTransient(outcome)) throw outcome;
     return outcome instanceof HttpRefusal && outcome.answer.s3Code === "SignatureDoesNotMatch";
-  }
-
-  private async document(response: IncomingMessage, ...roots: string[]): Promise<XmlElement> {
-    return parseXml(await this.whole(response), ...roots);
   }
 
   private async whole(response: IncomingMessage): Promise<Uint8Array> {
@@ -278,27 +286,10 @@ export class S3Client {
   }
 }
 
-function refusal(
-  method: string,
-  subject: string,
-  response: IncomingMessage,
-  error: XmlElement | null,
-): HttpRefusal {
-  const { statusCode = 0, headers } = response;
-  const s3Code = error?.text("Code") ?? null;
-  const status = statusCode === 200 ? leaderError(s3Code ?? "").status : statusCode;
-  const message = error?.text("Message");
-  const bare = (method === "HEAD" && HEAD_REASONS[status]) || `HTTP ${status}`;
-  const detail = error === null ? bare : `${s3Code}: ${message}`;
-  const reason = reasonOfRefusal(s3Code, message ?? "");
-  const code =
-    s3Code === "QuotaExceeded" ? "S3_QUOTA" : reason === "locked" ? "S3_LOCKED" : CODES[status];
-  const retryAfterMs = retryAfterMsOf((name) => headers[name]);
-  const isDeleteMarker = headers["x-amz-delete-marker"] === "true";
-  return new HttpRefusal(
-    { code: code ?? "FAILED", message: subject + detail },
-    { status, retryAfterMs, s3Code, reason, isDeleteMarker },
-  );
+function endOnAbort(sent: ClientRequest, signal: AbortSignal | undefined): void {
+  const end = (): void => void sent.destroy(new Error("interrupted"));
+  signal?.addEventListener("abort", end);
+  sent.once("close", () => signal?.removeEventListener("abort", end));
 }
 
 function signed(

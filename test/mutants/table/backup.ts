@@ -147,7 +147,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.upload-without-digest",
     test: ["backup/s3-target", "damaged on its way"],
-    edits: [["...request.headers, ...«digest»", "{}"]],
+    edits: [["...condition, ...«digest»", "{}"]],
   },
   {
     name: "backup.manifest-overwritten",

@@ -7,6 +7,18 @@ const bug = (name: string, title: string, edit: Edit): Mutant => ({
   edits: [edit],
 });
 
+const checkBug = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `copier.${name}`,
+  test: ["client/checked-copies", title],
+  edits: [edit],
+});
+
+const storeBug = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `copier.${name}`,
+  test: ["client/other-store", title],
+  edits: [edit],
+});
+
 const importBug = (name: string, edit: Edit): Mutant => ({
   name: `copier.import-${name}`,
   test: ["s3/import/cairn", "an import loses, locks and exposes nothing"],
@@ -26,6 +38,40 @@ export const copierMutants: readonly Mutant[] = [
     test: ["client/listing", "between two pages of versions"],
     edits: [["listing.hasVersions && !first.isLast", "false"]],
   },
+  checkBug("completes-unchecked", "always gives parts", [
+    "matchesEtag(received, source.etag)",
+    "true",
+  ]),
+  checkBug("trusts-second-reading", "always gives parts", ["ownSizes !== null", "false"]),
+  checkBug("trusts-own-hash", "always gives whole", ["source.mustMatch([md5]);", ""]),
+  checkBug("keeps-damaged-part", "repeats only that part", ["md5In(sent.etag) === md5", "true"]),
+  checkBug("sends-no-digest", "one damaged write of whole", [
+    "if («md5 === null») return (await client",
+    "true",
+  ]),
+  checkBug("ignores-stored-etag", "ignores Content-MD5", ["(md5In(etag) ?? md5) !== md5", "false"]),
+  checkBug("downloads-unchecked", "before the end of parts", ["await check.finish();", ""]),
+  checkBug("download-trusts-second-reading", "before the end of whole", [
+    "if («sizes !== null») this.mustMatch",
+    "false",
+  ]),
+  checkBug("ignores-crc", "before the end of crc", [
+    "hasher.digest().toBase64() !== stored",
+    "false",
+  ]),
+  checkBug("trusts-one-reading", "before the end of kms", [
+    "again.join() !== md5s.join()",
+    "false",
+  ]),
+  checkBug("resumes-other-object", "not with another object", ["isPinned || !etag", "true"]),
+  storeBug("denial-means-other-bucket", "two buckets differ", [
+    "error.answer.status === 403 ? null : false",
+    "false",
+  ]),
+  storeBug("mixes-profile-and-key", "adds nothing to a key", [
+    "«ownKey === undefined» ? readProfile",
+    "true",
+  ]),
   bug("dots-lead-out", "no name leads out", ['if («root !== ""» && (steps', "false"]),
   bug("link-leads-out", "no name leads out", ["«!found.isDirectory()») throw refuse", "false"]),
   bug("writes-through-link", "no name leads out", [

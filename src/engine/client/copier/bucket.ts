@@ -4,17 +4,18 @@
 
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { OtherStore } from "../other-store.ts";
-import type { RetryPolicy } from "../retry.ts";
+import { type RetryPolicy, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
+import { putWithMd5 } from "./digests.ts";
 import type { NameFilter } from "./filter.ts";
 import { listVersions } from "./listing.ts";
-import { copyBetweenStores, partSizesOf } from "./remote-copy.ts";
+import { copyBetweenStores } from "./remote-copy.ts";
 import { copyObject } from "./server-copy.ts";
 import type { Content, Entry, Removal, Side, Written } from "./side.ts";
+import { partSizesOf, SourceObject } from "./source-object.ts";
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
 const PARALLEL_PART_COUNT = 4;
@@ -35,7 +36,7 @@ export type BucketOptions = {
   readonly ifAbsent?: boolean;
   /** A prefix without keys is listed as empty. Otherwise it is an error, like a missing directory. */
   readonly mayBeMissing?: boolean;
-  /** The policy for each page of a listing. */
+  /** The policy for each request. */
   readonly retry?: RetryPolicy;
 };
 
@@ -77,8 +78,9 @@ export class BucketSide implements Side {
 
   async find(name: string): Promise<Entry | null> {
     const query = versionQuery(this.options.versionId);
+    const request = { method: "HEAD", path: this.pathOf(name), query };
     try {
-      const head = await this.client.headersOf({ method: "HEAD", path: this.pathOf(name), query });
+      const head = await withRetries(this.options.retry, () => this.client.headersOf(request));
       return { name, size: Number(head["content-length"]), stamp: head.etag ?? "" };
     } catch (error) {
       if (error instanceof EngineError && error.code === "NOT_FOUND") return null;
@@ -87,42 +89,25 @@ export class BucketSide implements Side {
   }
 
   async open(name: string): Promise<Content> {
-    const { signal, versionId } = this.options;
-    const query = versionQuery(versionId);
-    const response = await this.client.send({ method: "GET", path: this.pathOf(name), query });
-    response.setTimeout(0); // the reader may be slow
-    const stop = (): void => void response.destroy(new Error("interrupted"));
-    signal.addEventListener("abort", stop);
-    return {
-      size: Number(response.headers["content-length"]),
-      stamp: response.headers.etag ?? "",
-      pieces: this.client.pieces(response),
-      close: () => {
-        signal.removeEventListener("abort", stop);
-        if (!response.readableEnded) response.destroy();
-      },
+    const object = {
+      client: this.client,
+      path: this.pathOf(name),
+      versionId: this.options.versionId,
     };
+    const source = await SourceObject.open(object, this.options);
+    const { size, etag: stamp } = source;
+    return { size, stamp, pieces: source.readChecked(), close: () => source.close() };
   }
 
   async write(name: string, content: Content, onBytes: (count: number) => void): Promise<Written> {
     const { client } = this;
     const target = this.targetOf(name);
-    const { path, conditions } = target;
+    const { path, conditions, retry } = target;
     const [type = UNKNOWN_TYPE] = this.options.guessesType ? Bun.file(path).type.split(";") : [];
     const headers = { ...(type !== UNKNOWN_TYPE && { "content-type": type }), ...target.headers };
     let size = 0;
     const put = async (body: Uint8Array, more: Partial<S3ClientRequest>): Promise<string> => {
-      // The store computes the MD5 anyway, so signing that spares both ends a SHA-256 of the data.
-      const headers = { ...more.headers, "content-md5": Bun.MD5.hash(body, "base64") };
-      const request = {
-        ...more,
-        method: "PUT",
-        path,
-        body,
-        headers,
-        payloadHash: UNSIGNED_PAYLOAD,
-      };
-      const { etag = "" } = await client.headersOf(request);
+      const etag = await putWithMd5(client, { ...more, path, body }, Bun.MD5.hash(body, "hex"));
       size += body.length;
       onBytes(body.length);
       return etag;
@@ -137,8 +122,10 @@ export class BucketSide implements Side {
     const putPart = (body: Uint8Array, query: Record<string, string>): Promise<string> =>
       put(body, { query });
     const etag = second.done
-      ? await put(first, { headers: { ...headers, ...conditions } })
-      : await uploadInParts(client, { ...target, headers }, all(), putPart, PARALLEL_PART_COUNT);
+      ? await withRetries(retry, () => put(first, { headers: { ...headers, ...conditions } }))
+      : await uploadInParts(client, { ...target, headers }, all(), putPart, {
+          parallelCount: PARALLEL_PART_COUNT,
+        });
     return { size, etag };
   }
 
@@ -160,9 +147,9 @@ export class BucketSide implements Side {
   }
 
   private targetOf(name: string): UploadTarget {
-    const { headers = {}, ifAbsent, signal } = this.options;
+    const { headers = {}, ifAbsent, signal, retry } = this.options;
     const conditions = ifAbsent ? { "if-none-match": "*" } : {};
-    return { path: this.pathOf(name), headers, conditions, signal };
+    return { path: this.pathOf(name), headers, conditions, signal, retry };
   }
 
   /** An empty stamp deletes the object whatever it holds. */
@@ -174,7 +161,9 @@ export class BucketSide implements Side {
     const body = element("Delete", ...objects);
     const headers = { "content-md5": Bun.MD5.hash(body, "base64") };
     const request = { method: "POST", path, query: { delete: "" }, headers, body };
-    const result = await this.client.xml(request, "DeleteResult");
+    const result = await withRetries(this.options.retry, () =>
+      this.client.xml(request, "DeleteResult"),
+    );
     return [...result.all("Deleted"), ...result.all("Error")].map((each) => {
       const name = each.required("Key").slice(prefix.length);
       const why = `${this.placeOf(name)}: ${each.text("Code")}: ${each.text("Message")}`;
@@ -187,7 +176,8 @@ export class BucketSide implements Side {
   }
 
   partSizesOf({ name, stamp, size }: Entry): Promise<number[] | null> {
-    return partSizesOf({ client: this.client, path: this.pathOf(name) }, stamp, size);
+    const object = { client: this.client, path: this.pathOf(name), etag: stamp };
+    return partSizesOf(object, size, this.options.retry);
   }
 }
 

@@ -5,7 +5,6 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { type RetryPolicy, withRetries } from "../retry.ts";
 import type { NameFilter } from "./filter.ts";
 import {
   type Content,
@@ -46,8 +45,6 @@ export type CopyPlan = {
   /** Deletes the names of the target that the source lacks. */
   readonly deletesExtra: boolean;
   readonly isDryRun: boolean;
-  /** The policy for each transfer of a tree. */
-  readonly retry: RetryPolicy;
   readonly signal: AbortSignal;
   report(event: CopyEvent): Promise<void>;
 };
@@ -156,11 +153,8 @@ export class Copier {
 
   private async run({ entry, existing }: Job): Promise<void> {
     const { name, size } = entry;
-    const copied = await withRetries(this.plan.retry, async () => {
-      this.plan.signal.throwIfAborted();
-      return (await this.isKept(entry, existing)) ? null : this.transfer(name, name, size);
-    });
-    if (copied !== null) return this.finish(name, name, copied);
+    if (!(await this.isKept(entry, existing)))
+      return this.finish(name, name, await this.transfer(name, name, size));
     this.tally.unchanged++;
     this.tally.doneBytes += size;
   }

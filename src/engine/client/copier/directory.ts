@@ -8,6 +8,7 @@ import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { syncFolder } from "../../store/os/file-system.ts";
+import { multipartEtagOf } from "./digests.ts";
 import type { NameFilter } from "./filter.ts";
 import type { Content, Entry, Gap, PartSizes, Removal, Side, Written } from "./side.ts";
 import { localError, newDraftName, stampOf, statOrNull, type WalkOptions, walk } from "./walk.ts";
@@ -184,7 +185,7 @@ export class DirectorySide implements Side {
         digests.push(md5.digest("hex"));
       }
       if (sizes === null) return `"${digests[0]}"`;
-      return `"${Bun.MD5.hash(Uint8Array.fromHex(digests.join("")), "hex")}-${sizes.length}"`;
+      return multipartEtagOf(digests);
     } catch (cause) {
       throw localError(path, cause);
     } finally {

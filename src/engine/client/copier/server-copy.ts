@@ -6,11 +6,14 @@ import type { IncomingHttpHeaders } from "node:http";
 import { BODY_BYTES_MAX } from "../../s3/api/call.ts";
 import { isStoredHeader, tagIn } from "../../s3/api/objects/attributes.ts";
 import { encodePath, uriEncode } from "../../s3/api/request.ts";
-import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
-import { isRefusedAs } from "../retry.ts";
+import { type PartQuery, type SentPart, type UploadTarget, uploadInParts } from "../multipart.ts";
+import { isRefusedAs, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
+import { DamageError, ENCRYPTION, matchesEtag, md5In } from "./digests.ts";
+import { type ByteRange, evenSizes, partSizesOf, rangesOf } from "./source-object.ts";
 
-export const ENCRYPTION = "x-amz-server-side-encryption";
+export { ENCRYPTION };
+
 const PART_BYTES_MIN = 256 * 1_024 * 1_024;
 /** A node sends nothing while it rewrites data, so the timeout allows for a rewrite at 5 MB/s. */
 const REWRITE_BYTES_PER_MS = 5_000;
@@ -62,33 +65,38 @@ function buildCopyRequest(
   return { method: "PUT", path, headers, workMs: Math.ceil(bytes / REWRITE_BYTES_PER_MS) };
 }
 
-/** Copies by multipart upload, which unlike CopyObject inherits no metadata. Returns the copy's ETag. */
+/**
+ * Copies by multipart upload, which unlike CopyObject inherits no metadata. Returns the copy's ETag.
+ * If the parts are the source's own, that must be the source's.
+ */
 export async function copyInParts(
   client: S3Client,
   plan: Plan,
-  partBytes: number,
+  partSizes: readonly number[],
+  areOwnParts = false,
 ): Promise<string> {
   const { source, path, versionId, head } = plan;
   const headers = {
     ...storedHeadersOf(head),
-    "x-amz-tagging": await taggingOf({ client, path: source, versionId }),
+    "x-amz-tagging": await withRetries(plan.retry, () =>
+      taggingOf({ client, path: source, versionId }),
+    ),
     ...plan.headers,
   };
   // When an object is copied onto itself, If-Match keeps the copy from overwriting a concurrent write.
   const guard = source === path && versionId === undefined ? { "if-match": head.etag ?? "" } : {};
   const target = { ...plan, headers, conditions: { ...plan.conditions, ...guard } };
-  const size = Number(head["content-length"]);
-  const starts = Array.from({ length: Math.ceil(size / partBytes) }, (_, at) => at * partBytes);
-  return uploadInParts(client, target, starts, async (from, query) => {
-    const range = {
-      "x-amz-copy-source-range": `bytes=${from}-${Math.min(from + partBytes, size) - 1}`,
-    };
-    const result = await client.xml(
-      { ...buildCopyRequest(plan, partBytes, range), query },
-      "CopyPartResult",
-    );
-    return result.required("ETag");
-  });
+  const send = async ({ from, to }: ByteRange, query: PartQuery): Promise<string> => {
+    const range = { "x-amz-copy-source-range": `bytes=${from}-${to - 1}` };
+    const request = { ...buildCopyRequest(plan, to - from, range), query };
+    return (await client.xml(request, "CopyPartResult")).required("ETag");
+  };
+  const check = async (sent: readonly SentPart[]): Promise<readonly SentPart[]> => {
+    const md5s = sent.map(({ etag }) => md5In(etag));
+    if (!areOwnParts || matchesEtag(md5s, head.etag ?? "")) return sent;
+    throw new DamageError(source, `the parts of its copy do not have the ETag ${head.etag}`);
+  };
+  return uploadInParts(client, target, rangesOf(partSizes), send, { check });
 }
 
 /** Copies an object with its metadata, tags and encryption, except where `headers` has others. */
@@ -96,24 +104,32 @@ export async function copyObject(
   client: S3Client,
   copy: Copy & UploadTarget,
 ): Promise<{ readonly size: number; readonly etag: string; readonly stamp: string }> {
-  const { source, versionId, conditions } = copy;
+  const { source, versionId, conditions, retry } = copy;
   const query = versionQuery(versionId);
-  const head = await client.headersOf({ method: "HEAD", path: source, query });
-  const size = Number(head["content-length"]);
+  const head = await withRetries(retry, () =>
+    client.headersOf({ method: "HEAD", path: source, query }),
+  );
+  const [size, stamp] = [Number(head["content-length"]), head.etag ?? ""];
   // Without this header, S3 stores the copy of an encrypted object in the clear.
   const kept = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
   const plan = { ...copy, head, headers: { ...kept, ...copy.headers } };
+  const ownSizes = () => partSizesOf({ client, path: source, versionId, etag: stamp }, size, retry);
+  // Encrypting rewrites the data. In one piece it would get another ETag, and so always seem to differ.
+  const sizes = plan.headers[ENCRYPTION] === head[ENCRYPTION] ? null : await ownSizes();
+  // An empty part has no range.
+  if (sizes !== null && !sizes.includes(0))
+    return { size, stamp, etag: await copyInParts(client, plan, sizes, true) };
   const metadata = Object.keys(copy.headers).some(isStoredHeader)
     ? { ...storedHeadersOf(head), "x-amz-metadata-directive": "REPLACE" }
     : {};
   const headers = { ...metadata, ...plan.headers, ...conditions };
   const request = buildCopyRequest(plan, Math.min(size, BODY_BYTES_MAX), headers);
-  const etag = await client.xml(request, "CopyObjectResult").then(
+  const etag = await withRetries(retry, () => client.xml(request, "CopyObjectResult")).then(
     (result) => result.required("ETag"),
     (error) => {
       if (!isRefusedAs(error, "rewrite-too-large")) throw error;
-      return copyInParts(client, plan, Math.max(PART_BYTES_MIN, Math.ceil(size / PART_COUNT_MAX)));
+      return copyInParts(client, plan, evenSizes(size, PART_BYTES_MIN));
     },
   );
-  return { size, etag, stamp: head.etag ?? "" };
+  return { size, etag, stamp };
 }

@@ -6,13 +6,6 @@ import { DirTarget } from "./dir-target.ts";
 import { S3Target } from "./s3-target.ts";
 import type { StorageTarget, TargetOptions, TargetProfile } from "./target.ts";
 
-const FROM_ENVIRONMENT: S3Access = {
-  endpoint: null,
-  region: null,
-  accessKey: null,
-  secretKey: null,
-};
-
 /** Opens a directory or a bucket. Throws BAD_OPTION if a bucket lacks its endpoint or key. */
 export const openTarget = (
   where: PublishTarget,
@@ -22,4 +15,4 @@ export const openTarget = (
 ): StorageTarget =>
   where.kind === "dir"
     ? new DirTarget(where, kind, targetOptions)
-    : new S3Target(where, kind, targetOptions, { ...FROM_ENVIRONMENT, ...access });
+    : new S3Target(where, kind, targetOptions, access);

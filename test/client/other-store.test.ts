@@ -1,0 +1,155 @@
+/** The client for other stores: its key, its region, and whether a store is this one. */
+import { afterAll, beforeEach, describe, expect, test } from "bun:test";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { hasBucket } from "../../src/cmd/s3/places.ts";
+import { isSameBucket, originInRegion } from "../../src/engine/client/other-store.ts";
+import { resolveAccess } from "../../src/engine/client/store-access.ts";
+import { refusal, SmallStore } from "./small-store.ts";
+
+const NOTE = { note: { parts: [Buffer.from("data")] } };
+
+describe("a region", () => {
+  test.each([
+    [
+      "a header",
+      refusal(400, "AuthorizationHeaderMalformed", "", { "x-amz-bucket-region": "there" }),
+    ],
+    ["a document", refusal(400, "AuthorizationHeaderMalformed", "<Region>there</Region>")],
+  ])("that %s names is followed from then on", async (_, refused) => {
+    await using store = await SmallStore.start(NOTE);
+    store.intercept = ({ headers }, serve) =>
+      headers.authorization.includes("/there/s3/") ? serve() : refused;
+    const client = store.client();
+    const head = { method: "HEAD", path: "docs/note" };
+    await Promise.all([client.headersOf(head), client.headersOf(head)]);
+    store.seen.length = 0;
+    expect((await client.headersOf(head))["content-length"]).toBe("4");
+    expect(store.seen).toHaveLength(1);
+  });
+
+  test("at another endpoint is named, and gets no request", async () => {
+    await using store = await SmallStore.start();
+    await using other = await SmallStore.start();
+    const headers = { "x-amz-bucket-region": "there", location: other.client().url };
+    store.intercept = () => refusal(307, "TemporaryRedirect", "", headers);
+    await expect(hasBucket(store.client(), "docs")).rejects.toThrow(
+      `the region there, not here: set AWS_REGION; the bucket needs another endpoint, such as ${headers.location}`,
+    );
+    expect([store.seen.length, other.seen.length]).toEqual([1, 0]);
+  });
+
+  test.each([
+    ["https://s3.amazonaws.com", "https://s3.eu-west-1.amazonaws.com"],
+    ["https://s3.docs.s3-us-west-2.amazonaws.com", "https://s3.docs.s3.eu-west-1.amazonaws.com"],
+    [
+      "https://s3.dualstack.us-gov-east-1.amazonaws.com",
+      "https://s3.dualstack.eu-west-1.amazonaws.com",
+    ],
+    ["https://s3.amazonaws.com.example.org", "https://s3.amazonaws.com.example.org"],
+    ["https://s3.us-east-1.example.org", "https://s3.us-east-1.example.org"],
+  ])("moves %s to %s", (origin, moved) => {
+    expect(originInRegion(origin, "eu-west-1")).toBe(moved);
+  });
+});
+
+test("an expired token is not taken for a missing bucket", async () => {
+  await using store = await SmallStore.start();
+  store.intercept = () => refusal(400, "ExpiredToken");
+  await expect(hasBucket(store.client(), "docs")).rejects.toThrow("ExpiredToken");
+});
+
+test("two buckets differ only if the source says that it lacks the target's upload", async () => {
+  await using one = await SmallStore.start();
+  await using other = await SmallStore.start();
+  const isSame = (target: SmallStore) => isSameBucket(one.client(), target.client(), "docs/");
+  expect([await isSame(one), await isSame(other)]).toEqual([true, false]);
+  for (const denied of ["GET", "POST"]) {
+    one.intercept = ({ method }, serve) =>
+      method === denied ? refusal(403, "AccessDenied") : serve();
+    expect([await isSame(one), one.upload]).toEqual([null, null]);
+  }
+});
+
+describe("a profile of the aws CLI", () => {
+  const folder = mkdtempSync(join(tmpdir(), "profiles-"));
+  afterAll(() => rmSync(folder, { recursive: true }));
+  const files = {
+    AWS_CONFIG_FILE: `[default]
+region = north
+endpoint_url = http://usual.test
+s3 =
+  region = nested
+# region = comment
+[profile  spare]\r
+region=south\r
+services = local
+endpoint_url = http://all.test
+aws_access_key_id = hidden
+[services local]
+s3 =
+  endpoint_url = http://spare.test
+dynamodb =
+  endpoint_url = http://tables.test
+[profile role]
+role_arn = arn:aws:iam::1:role/r
+`,
+    AWS_SHARED_CREDENTIALS_FILE: `[default]
+aws_access_key_id = usual
+aws_secret_access_key = a=b/c#d
+[spare]
+aws_access_key_id = spare
+aws_secret_access_key = secret
+aws_session_token = token
+`,
+  };
+  beforeEach(() => {
+    for (const name of Object.keys(process.env))
+      if (/^(AWS|S3)_/.test(name)) delete process.env[name];
+    for (const [name, text] of Object.entries(files)) {
+      process.env[name] = join(folder, name);
+      writeFileSync(join(folder, name), text);
+    }
+  });
+  function accessWith(variables: Record<string, string>): unknown[] {
+    Object.assign(process.env, variables);
+    const { url, region, accessKey, secretKey, sessionToken } = resolveAccess("s3", "docs", {});
+    return [url, region, accessKey, secretKey, sessionToken];
+  }
+
+  test("gives the endpoint, region and key", () => {
+    expect(accessWith({ AWS_SESSION_TOKEN: "stray" })).toEqual([
+      "http://usual.test",
+      "north",
+      "usual",
+      "a=b/c#d",
+      null,
+    ]);
+    expect(accessWith({ AWS_PROFILE: "spare" })).toEqual([
+      "http://spare.test",
+      "south",
+      "spare",
+      "secret",
+      "token",
+    ]);
+    expect(accessWith({ AWS_REGION: "west" })[1]).toBe("west");
+  });
+
+  test("adds nothing to a key from the environment", () => {
+    const key = { AWS_PROFILE: "spare", AWS_ACCESS_KEY_ID: "own", AWS_SECRET_ACCESS_KEY: "its" };
+    expect(() => accessWith(key)).toThrow("no endpoint");
+    expect(accessWith({ AWS_ENDPOINT_URL: "http://own.test" })).toEqual([
+      "http://own.test",
+      "us-east-1",
+      "own",
+      "its",
+      null,
+    ]);
+  });
+
+  test("that is missing, or has no key of its own, is refused", () => {
+    expect(() => accessWith({ AWS_PROFILE: "typo" })).toThrow('"typo" does not exist');
+    expect(() => accessWith({ AWS_PROFILE: "role" })).toThrow("export-credentials");
+  });
+});
