@@ -29,6 +29,7 @@ export const deleteOption = flag("delete", "delete what the source lacks", "remo
 export const watchOptions = [
   { ...flag("watch", "keep copying each change of a bucket", "follow"), short: "w" },
   flag("unit", "print a systemd unit that runs this with --watch", "units"),
+  text("new-source", "ID", "with --watch: let the target follow a source that was rebuilt"),
 ] as const;
 export const overwriteOption = flag("overwrite", "replace what differs");
 export const dryRunOption = flag(

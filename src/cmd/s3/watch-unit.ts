@@ -20,6 +20,13 @@ const PLAIN_VARIABLES = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 const STORE_SECRETS = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const OWN_SECRETS = ["CAIRN_S3_KEY", "CAIRN_TOKEN"];
 
+const withValueReplaced = (words: readonly string[], value: string, by: string): string[] =>
+  words.map((word, at) => {
+    if (word === value && words[at - 1]?.startsWith("-")) return by;
+    const isJoined = word.startsWith("-") && word.slice(word.indexOf("=")) === `=${value}`;
+    return isJoined ? word.slice(0, -value.length) + by : word;
+  });
+
 export async function printWatchUnit(
   ctx: AnyContext,
   places: Pick<WatchRequest, "from" | "to">,
@@ -27,20 +34,24 @@ export async function printWatchUnit(
   const { env } = process;
   const stem = subscriptionName(places);
   const [name, envFile] = [`cairn-${stem}.service`, `/etc/cairn/${stem}.env`];
-  const isClusterNamed = ctx.given.some((option) => option.name === "cluster");
+  const cluster = (await resolveCluster(ctx.cluster)).name;
+  const named = ctx.given.find((option) => option.name === "cluster")?.value;
   const added = [
     ...(ctx.options["watch"] === true ? [] : ["--watch"]),
-    ...(isClusterNamed ? [] : ["--cluster", (await resolveCluster(ctx.cluster)).name]),
+    ...(named === undefined ? ["--cluster", cluster] : []),
   ];
-  const typed = ctx.words.filter((word) => !["--unit", "--units", "--json"].includes(word));
+  const given = ctx.words.filter((word) => !["--unit", "--units", "--json"].includes(word));
+  // A service does not run in this directory, so it gets the full path.
+  const isPath = typeof named === "string" && resolve(named) === cluster;
+  const typed = isPath ? withValueReplaced(given, named, cluster) : given;
   const words = selfCommand(...typed.toSpliced(2, 0, ...added));
   const hasStore = places.from.store !== undefined || places.to.store !== undefined;
   const secrets = [...(hasStore ? STORE_SECRETS : []), ...OWN_SECRETS.filter((each) => env[each])];
   const settings = [...PATH_VARIABLES, ...PLAIN_VARIABLES].flatMap((each) => {
     const value = env[each];
     if (!value) return [];
-    const given = PATH_VARIABLES.includes(each) ? resolve(value) : value;
-    return `Environment=${quoteUnitWord(`${each}=${given}`)}\n`;
+    const full = PATH_VARIABLES.includes(each) ? resolve(value) : value;
+    return `Environment=${quoteUnitWord(`${each}=${full}`)}\n`;
   });
   if (secrets.length > 0)
     settings.push(`# Sets ${secrets.join(", ")}.\nEnvironmentFile=${envFile}\n`);

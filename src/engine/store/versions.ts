@@ -130,6 +130,12 @@ export function isSkippedVersion(rows: ReplicatedReader, version: number): boole
   return false;
 }
 
+/** The first version after the last restore or recovery, or 0 if there was none. */
+export function lastJumpOf(rows: ReplicatedReader): number {
+  const raw = rows.get(replicatedKeys.passedOver());
+  return raw ? (readU64be(raw, raw.length - 8) ?? 0) : 0;
+}
+
 export const putLastVersion = (version: number): Op => ({
   op: "put",
   key: replicatedKeys.last(),

@@ -1,11 +1,17 @@
 /** Deliberate bugs in `s3 sync --watch`. */
 import type { Edit, Mutant } from "../mutant.ts";
 
-const bug = (name: string, title: string, edit: Edit): Mutant => ({
-  name: `watch.${name}`,
-  test: ["s3/watch/guards", title],
-  edits: [edit],
-});
+const caughtBy =
+  (file: string) =>
+  (name: string, title: string, ...edits: Edit[]): Mutant => ({
+    name: `watch.${name}`,
+    test: [`s3/watch/${file}`, title],
+    edits,
+  });
+const bug = caughtBy("guards");
+const siteBug = caughtBy("second-site");
+const loss = (name: string, ...edits: Edit[]): Mutant =>
+  caughtBy("disasters")(name, "no acknowledged object vanishes", ...edits);
 
 export const watchMutants: readonly Mutant[] = [
   bug("cursor-passes-failure", "a refused key", [
@@ -21,12 +27,56 @@ export const watchMutants: readonly Mutant[] = [
     "false",
   ]),
   bug("empty-source-deletes", "nothing is deleted", ["if («found > 0») for", "true"]),
-  bug("echo-followed", "a late echo", ["«!this.pair.isEcho(name, via)»", "true"]),
+  bug("echo-followed", "a late echo", ["«!this.pair.marks.isEcho(name, change.via)»", "true"]),
   bug("echo-compared", "a comparison spares", ["«each.key === key» && !each.via", "false"]),
-  bug("unsent-deleted", "a comparison spares", ["if («this.isUnsent(has)») throw", "false"]),
+  bug("unsent-deleted", "a comparison spares", [
+    "if («this.isUnsent(name, has, evidence)») throw",
+    "false",
+  ]),
   bug("earlier-write-wins", "two concurrent writes", ["«!isLater(wants, has)»", "false"]),
-  bug("no-condition", "during a copy", [
-    "if («this.plan.target.identity === null») return {};",
-    "true",
+  bug("no-condition", "during a copy", ["if («identity === null») return {};", "true"]),
+  loss("rebuilt-source-wipes", [
+    'return isSourceAccepted ? «"keep" : "hold"»;',
+    '"destroy" : "destroy"',
+  ]),
+  loss("rebuilt-target-unnoticed", ["«mustBeUnchanged(tie.target)»", "Promise.resolve()"]),
+  loss("restore-rolls-back", ['«seal[0] === this.sealOf(name, has)[0]» ? "source"', "true"]),
+  loss("returning-site-overwrites", [
+    '(rivalMs ?? last?.timeMs ?? 0) ? «"stay" : "keep"»',
+    '"destroy" : "destroy"',
+  ]),
+  loss("loser-not-kept", ['«await kept.object(name, to, has.etag ?? "")»', "name"]),
+  loss("second-conflict-not-kept", ["const isTaken = «plain !== null» &&", "false"]),
+  siteBug("survey-blind", "a rebuilt source changes nothing", ['«origin === "other"»))', "false"]),
+  siteBug("other-mark-ignored", "later write waits too", ['|| «origin === "other"»)', "false"]),
+  siteBug("deletes-for-any-bucket", "in the middle of a comparison", [
+    "has given it.\n    «await mustBeUnchanged(source);»",
+    "",
+  ]),
+  siteBug("copies-from-any-bucket", "in the middle of a comparison", [
+    "if («said[0] !== identity || said[1] !== history»)",
+    "false",
+  ]),
+  siteBug("sent-elsewhere-ignored", "own objects are safe", [
+    '«head[ELSEWHERE_HEADER] === "true"»',
+    "false",
+  ]),
+  siteBug("restored-target-unnoticed", "a restored target", [
+    "|| «isReaderOfOther(reader, target.history)»",
+    "false",
+  ]),
+  siteBug("restored-site-rolls-back-both", "copied both ways", [
+    "if («peer.history !== undefined» &&",
+    "false",
+  ]),
+  siteBug("every-start-is-first", "the very first comparison", ['«origin !== "none"»', "false"]),
+  siteBug("seal-covers-no-name", "has renamed", [
+    '«[history, name, head["content-length"]]»',
+    "[history]",
+  ]),
+  siteBug("older-source-destroys", "put back", ["|| «rivalMs >= writtenMs»", "true"]),
+  siteBug("dropped-name-forgotten", "more refused keys", [
+    "reduce(olderOf, «this.dropped» ??",
+    "null",
   ]),
 ];

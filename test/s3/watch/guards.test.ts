@@ -38,7 +38,8 @@ test("a refused key is named and holds the cursor, the others go on, and a resta
   copy.news.length = 0;
   await copy.start();
   await settled(a);
-  expect([await b.read("bad"), a.lags[0].failure, copy.news]).toEqual(["bad#", null, []]);
+  const told = copy.news.map(({ kind }) => kind);
+  expect([await b.read("bad"), a.lags[0].failure, told]).toEqual(["bad#", null, ["tied"]]);
 });
 
 test("a first comparison that was killed is made again, and so is one with other options or an empty target", async () => {

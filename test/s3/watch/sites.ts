@@ -1,16 +1,23 @@
 /** Buckets of several sites in this process, and watched copies between them over links that fail. */
 import { Readable } from "node:stream";
+import { concatBytes, u64be } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { nameFilterOf } from "../../../src/engine/client/copier/filter.ts";
 import { HttpRefusal } from "../../../src/engine/client/retry.ts";
 import { S3Client } from "../../../src/engine/client/s3.ts";
-import { Subscription } from "../../../src/engine/client/watch/subscription.ts";
+import { BACKLOG_COUNT_MAX } from "../../../src/engine/client/watch/backlog.ts";
+import { placeId } from "../../../src/engine/client/watch/marks.ts";
 import { Watch } from "../../../src/engine/client/watch/watch.ts";
 import { Future } from "../../../src/engine/host/task.ts";
+import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { findBucket } from "../../../src/engine/s3/api/call.ts";
-import { identityOf, PEER_HEADER } from "../../../src/engine/s3/feed/copies.ts";
+import { identityOf } from "../../../src/engine/s3/feed/copies.ts";
 import { feedOf, subscriberLags } from "../../../src/engine/s3/feed/read.ts";
+import { markRestore } from "../../../src/engine/s3/feed/write.ts";
+import { objectRow, rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
+import { replicatedKeys } from "../../../src/engine/store/keys.ts";
 import { Bench } from "../identity/bench.ts";
+import { Master } from "../master.ts";
 
 export const turns = async (count: number): Promise<void> => {
   for (let at = 0; at < count; at++) await new Promise(setImmediate);
@@ -20,6 +27,11 @@ export class Site extends Bench {
   readonly bucket: string;
   /** How far this site's clock is from the others'. */
   skewMs = 0;
+  /** The site stands for a store that is not Cairn, and so knows none of Cairn's headers. */
+  isOtherStore = false;
+  isDown = false;
+  /** Counts the rebuilds and restores. A request that spans one is lost. */
+  life = 0;
   private readers: Future<void>[] = [];
   private static nowMs = 1e9;
 
@@ -39,9 +51,57 @@ export class Site extends Bench {
       commit: (_chunk, command) => this.table.commit(command()),
       close: () => {},
     });
+    this.createBucket();
+  }
+
+  private createBucket(): void {
     this.beforeCommit();
     const settings = { isPublic: false, settings: null, lock: null };
-    this.master.run({ kind: "create-bucket", by: "", bucket, ...settings });
+    this.master.run({ kind: "create-bucket", by: "", bucket: this.bucket, ...settings });
+  }
+
+  /** Loses everything, and begins again with an empty bucket of the same name. */
+  rebuild(): void {
+    this.life++;
+    Site.nowMs += 60_000;
+    this.master = new Master();
+    this.master.upgrade();
+    this.createBucket();
+  }
+
+  /** Returns the function that restores the site as it is now. */
+  backUp(): () => void {
+    const saved = [...this.master.layer.rows];
+    return () => {
+      this.life++;
+      const { master } = this;
+      master.layer.rows.clear();
+      for (const [key, row] of saved) master.layer.rows.set(key, row);
+      master.layer.order = null;
+      master.version = ++Site.nowMs;
+      const { rows } = master;
+      markRestore(rows, Site.nowMs);
+      const jump = concatBytes(u64be(1), u64be(master.version));
+      const passed = { op: "put", key: replicatedKeys.passedOver(), value: jump };
+      addToOverlay(master.layer, ++master.version, [...rows.ops(), passed]);
+      this.beforeCommit();
+    };
+  }
+
+  /** The ETag of each key. */
+  get etags(): Map<string, string> {
+    const prefix = rowKeys.current(this.found.id, "");
+    return new Map(
+      Array.from(this.master.rows.scan(prefix), ({ key, value }) => [
+        Buffer.from(key.slice(prefix.length)).toString(),
+        objectRow.decode(value).etag,
+      ]),
+    );
+  }
+
+  /** The ID by which `--new-source` names this site. */
+  get id(): string {
+    return placeId({ identity: identityOf(this.found), prefix: "" });
   }
 
   get found() {
@@ -66,15 +126,19 @@ export class Site extends Bench {
     const { status, body } = await this.user("GET", key);
     if (status === 404) return null;
     const tag = /<Value>(.*?)</.exec((await this.user("GET", `${key}?tagging`)).text)?.[1] ?? "";
-    return `${Buffer.from(body)}#${tag}`;
+    return `${Buffer.from(body ?? "")}#${tag}`;
   }
 }
 
-/** What a link does to a request: it waits for some turns, and may lose the request or its answer. */
+/** What a link does to a request: it waits for some turns, and may lose the request or its answer, or damage an object's data. */
 export type Link = (
   method: string,
   path: string,
-) => { turns: number; loses?: "request" | "answer" };
+) => { turns: number; loses?: "request" | "answer"; damages?: boolean; refuses?: boolean };
+
+const flipped = (data: Buffer): Buffer => Buffer.from(data.map((byte, at) => (at ? byte : ~byte)));
+const withoutCairn = (headers: object): object =>
+  Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith("x-cairn-")));
 
 class LinkedClient extends S3Client {
   constructor(
@@ -89,20 +153,34 @@ class LinkedClient extends S3Client {
     this.killed.throwIfAborted();
     const { method, path } = request;
     const fate = this.link(method, path);
-    const { target, headers } = this.sign(request);
+    const { site } = this;
+    const { life, isOtherStore } = site;
+    if (isOtherStore) this.commonHeaders = {};
+    const { target, headers } = this.sign(
+      isOtherStore ? { ...request, headers: withoutCairn(request.headers ?? {}) } : request,
+    );
     await turns(fate.turns);
     // A gateway commits nothing for a client that has closed its connection.
     this.killed.throwIfAborted();
     const lost = new EngineError("UNAVAILABLE", `${path}: the link is down`);
-    if (fate.loses === "request") throw lost;
-    const body = Buffer.from(request.body ?? "");
-    const answer = await this.site.answer({ method, path: target, headers, body });
+    if (fate.loses === "request" || site.isDown) throw lost;
+    if (fate.refuses)
+      throw new HttpRefusal({ code: "S3_DENIED", message: `${path}: denied` }, { status: 403 });
+    const isData = path.includes("/") && !target.includes("?");
+    const carried = (data): Buffer =>
+      fate.damages && isData ? flipped(Buffer.from(data ?? "")) : Buffer.from(data ?? "");
+    const answer = await site.answer({
+      method,
+      path: target,
+      headers,
+      body: carried(request.body),
+    });
     await turns(fate.turns >> 1);
-    if (fate.loses === "answer") throw lost;
+    if (fate.loses === "answer" || site.isDown || site.life !== life) throw lost;
     const { status } = answer;
     if (status < 300)
-      return Object.assign(Readable.from([Buffer.from(answer.body ?? "")]), {
-        headers: answer.headers,
+      return Object.assign(Readable.from([carried(answer.body)]), {
+        headers: isOtherStore ? withoutCairn(answer.headers) : answer.headers,
       });
     const code = status === 404 ? "NOT_FOUND" : "S3_CONFLICT";
     throw new HttpRefusal(
@@ -119,36 +197,55 @@ export class Copy {
   readonly events = [];
   /** The error with which the last run has ended, if not by a kill. */
   error = null;
+  private watch: Watch;
   private killer = new AbortController();
 
   constructor(
     readonly from: Site,
     readonly to: Site,
-    private readonly more = {},
+    readonly more = {},
   ) {}
 
   async start(): Promise<this> {
     this.killer = new AbortController();
     const { signal } = this.killer;
+    this.error = null;
     const [source, target] = [this.from, this.to].map((site) => {
       const client = new LinkedClient(site, (...request) => this.link(...request), signal);
-      client.commonHeaders = { [PEER_HEADER]: identityOf(this.from.found) };
-      return { client, bucket: site.bucket, prefix: "", identity: identityOf(site.found) };
+      return { client, bucket: site.bucket, prefix: "" };
     });
-    const clock = { nowMs: () => 0, pause: (ms: number) => turns(Math.min(12, ms / 100)) };
+    const clock = { nowMs: () => 0, pause: (ms: number) => turns(Math.min(40, ms / 100)) };
     const watch = new Watch({
       ...{ source, target, signal, clock, retry: { waitMs: 1, clock }, terms: "", headers: {} },
       ...{ keeps: "same-content", deletesExtra: true, filter: nameFilterOf([]) },
-      subscription: new Subscription(source.client, source.bucket, `to-${target.bucket}`),
+      ...{ name: `to-${target.bucket}`, isPulled: false, acceptedSource: null },
+      backlogCountMax: BACKLOG_COUNT_MAX,
       report: async (event) => void this.events.push(event),
       tell: (news) => this.news.push(news),
       ...this.more,
     });
     await watch.subscribe();
+    this.watch = watch;
     watch.run().catch((error) => {
       this.error = error;
     });
     return this;
+  }
+
+  /** Whether the copy has noticed every rebuild and restore of its sites. */
+  get isTied(): boolean {
+    const { source, target } = this.watch.tie;
+    const isCurrent = ({ identity, history }, site: Site): boolean =>
+      site.isOtherStore
+        ? site.found.createdMs - Date.parse(history) < 1_000
+        : identity === identityOf(site.found) && history === String(site.master.rows.history());
+    return isCurrent(source, this.from) && isCurrent(target, this.to);
+  }
+
+  /** What has lost a conflict so far, as `loser: keptAs`. */
+  get conflicts(): string[] {
+    const told = this.news.filter(({ kind }) => kind === "conflict");
+    return [...new Set(told.map(({ loser, keptAs }) => `${loser}: ${keptAs}`))].sort();
   }
 
   kill(): void {

@@ -4,11 +4,14 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
-import type { Clock } from "../retry.ts";
+import { type Clock, isTransient } from "../retry.ts";
+import { type Evidence, joinedEvidence } from "./fate.ts";
 
 const PARALLEL_COUNT = 32;
-/** With this many names, no more are taken in. Their changes wait in the source's feed. */
-const BACKLOG_COUNT_MAX = 10_000;
+/** With this many names, a refused one makes room for the next. If none is refused, changes wait in the source's feed. */
+export const BACKLOG_COUNT_MAX = 10_000;
+/** A name that changes while it is copied fails once or twice, which is no refusal and not worth a message. */
+export const QUIET_FAILURE_COUNT = 2;
 const FIRST_WAIT_MS = 250;
 const USUAL_WAIT_MS_MAX = 8_000;
 /** Many failing names wait longer, so that together they make a few hundred attempts a second. */
@@ -22,16 +25,10 @@ export const backoffMs = (failureCount: number, maxMs = USUAL_WAIT_MS_MAX): numb
 export type Checkpoint = { readonly order: number; readonly position: string | null };
 
 /** A reason to look at a name, which arose after the checkpoint `since`. */
-export type Cause = {
-  readonly since: Checkpoint;
-  /** The places that the change came through, or null if the reason is a comparison. */
-  readonly via: readonly string[] | null;
-};
+export type Cause = Evidence & { readonly since: Checkpoint };
 
-const joined = (earlier: Cause, later: Cause | null): Cause => ({
-  since: earlier.since,
-  via: later?.via ?? earlier.via,
-});
+const joined = (earlier: Cause, later: Cause | null): Cause =>
+  later === null ? earlier : { ...joinedEvidence(earlier, later), since: earlier.since };
 
 type Job = {
   /** The causes that the running attempt covers, and those that have come since it began. */
@@ -43,37 +40,55 @@ type Job = {
 export type BacklogDeps = {
   readonly clock: Clock;
   readonly signal: AbortSignal;
-  update(name: string, via: Cause["via"]): Promise<void>;
+  /** The most names that are held. */
+  readonly countMax: number;
+  update(name: string, evidence: Evidence): Promise<void>;
   /** Is told of each failed attempt. If it throws, the whole copy ends. */
   onFailure(name: string, error: EngineError, failureCount: number): void;
   /** Ends the whole copy. */
   abort(error: unknown): void;
 };
 
+/** The oldest checkpoint that a name still needs, and the oldest failure. */
+type Oldest = { readonly since: Checkpoint | null; readonly error: EngineError | null };
+
+const olderOf = ({ since, error }: Oldest, job: Job): Oldest => ({
+  since: since !== null && since.order <= job.covered.since.order ? since : job.covered.since,
+  error: error ?? job.error,
+});
+
 export class Backlog {
   private readonly deps: BacklogDeps;
   private readonly jobs = new Map<string, Job>();
   private readonly slots = new Semaphore(PARALLEL_COUNT);
+  /** The names that wait for their next attempt after a refusal, oldest first. */
+  private readonly refused = new Set<string>();
+  /** The refused names that have made room. They hold the cursor, and so come again when the copy starts over. */
+  private dropped: (Oldest & { readonly count: number }) | null = null;
   private shrunk = Promise.withResolvers<void>();
 
   constructor(deps: BacklogDeps) {
     this.deps = deps;
   }
 
-  /** The oldest checkpoint that a name still needs, and the oldest failure. */
-  oldest(): { readonly since: Checkpoint | null; readonly error: EngineError | null } {
-    let since: Checkpoint | null = null;
-    let error: EngineError | null = null;
-    for (const job of this.jobs.values()) {
-      if (since === null || job.covered.since.order < since.order) since = job.covered.since;
-      error ??= job.error;
-    }
-    return { since, error };
+  oldest(): Oldest {
+    return this.jobs.values().reduce(olderOf, this.dropped ?? { since: null, error: null });
+  }
+
+  get droppedCount(): number {
+    return this.dropped?.count ?? 0;
+  }
+
+  /** The number of names that are held, and whether each of them has failed. */
+  get held(): { readonly count: number; readonly hasAllFailed: boolean } {
+    const hasAllFailed = this.jobs.values().every(({ error }) => error !== null);
+    return { count: this.jobs.size, hasAllFailed };
   }
 
   /** Takes in a name, once there is room for it. */
   async add(name: string, cause: Cause): Promise<void> {
-    while (this.jobs.size >= BACKLOG_COUNT_MAX && !this.jobs.has(name)) await this.shrunk.promise;
+    while (this.jobs.size >= this.deps.countMax && !this.jobs.has(name) && !this.dropRefused())
+      await this.shrunk.promise;
     const known = this.jobs.get(name);
     if (known !== undefined) {
       known.later = joined(known.later ?? cause, cause);
@@ -90,8 +105,25 @@ export class Backlog {
     for (; ; await clock.pause(FIRST_WAIT_MS)) {
       signal.throwIfAborted();
       const left = [...this.jobs.values()].filter(({ covered }) => covered.since.order <= order);
-      if (left.every(({ error }) => error !== null)) return left.length;
+      if (left.every(({ error }) => error !== null)) return left.length + this.droppedCount;
     }
+  }
+
+  /** Forgets the name that was refused longest ago. Returns false if there is none. */
+  private dropRefused(): boolean {
+    const [name] = this.refused;
+    const job = name === undefined ? undefined : this.jobs.get(name);
+    if (name === undefined || job === undefined) return false;
+    const before = this.dropped ?? { since: null, error: null };
+    this.dropped = { ...olderOf(before, job), count: this.droppedCount + 1 };
+    this.refused.delete(name);
+    this.jobs.delete(name);
+    return true;
+  }
+
+  private signalRoom(): void {
+    this.shrunk.resolve();
+    this.shrunk = Promise.withResolvers();
   }
 
   private async work(name: string, job: Job): Promise<void> {
@@ -102,13 +134,18 @@ export class Backlog {
       if (job.error !== null) {
         onFailure(name, job.error, ++failureCount);
         const maxMs = Math.max(USUAL_WAIT_MS_MAX, WAIT_MS_PER_NAME * this.jobs.size);
+        if (failureCount > QUIET_FAILURE_COUNT && !isTransient(job.error)) {
+          this.refused.add(name);
+          this.signalRoom();
+        }
         await clock.pause(backoffMs(failureCount, maxMs));
-      } else if (job.later !== null) [job.covered, failureCount] = [job.later, 0];
+        if (this.jobs.get(name) !== job) return;
+        this.refused.delete(name);
+      } else if (job.later !== null) [job.covered, job.later, failureCount] = [job.later, null, 0];
       else break;
     }
     this.jobs.delete(name);
-    this.shrunk.resolve();
-    this.shrunk = Promise.withResolvers();
+    this.signalRoom();
   }
 
   private async attempt(name: string, job: Job): Promise<EngineError | null> {
@@ -118,7 +155,7 @@ export class Backlog {
       // The attempt reads the object as it is now, so it covers every change that is known.
       job.covered = joined(job.covered, job.later);
       job.later = null;
-      await this.deps.update(name, job.covered.via);
+      await this.deps.update(name, job.covered);
       return null;
     } catch (error) {
       if (error instanceof EngineError) return error;

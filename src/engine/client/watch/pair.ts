@@ -2,98 +2,77 @@
  * The two places of a watched copy. It brings one name of the target up to date with what the source
  * holds now, and never undoes a write of a target that copies back (docs/design/watch.md).
  */
-
-import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import {
   MARK_HEADER,
-  markText,
-  parseMark,
   UNSENT_HEADER,
   UNSENT_PARAMETER,
   WRITTEN_HEADER,
 } from "../../s3/feed/copies.ts";
 import { lockUpdates, putAttribute, tagUpdates } from "../copier/attributes.ts";
-import type { BucketPrefix } from "../copier/bucket.ts";
-import type { CopyEvent, CopyPlan } from "../copier/copier.ts";
-import { listVersions } from "../copier/listing.ts";
+import type { CopyPlan } from "../copier/copier.ts";
 import { copyBetweenStores, type RemoteObject } from "../copier/remote-copy.ts";
 import { ENCRYPTION, storedHeadersOf } from "../copier/server-copy.ts";
 import type { UploadTarget } from "../multipart.ts";
-import type { S3Client } from "../s3.ts";
-import type { Cause } from "./backlog.ts";
+import { type Evidence, fateOf, wasDeletedInTarget } from "./fate.ts";
+import { Kept } from "./kept.ts";
+import { MARK_METADATA, Marks, placeId, viaOf } from "./marks.ts";
+import {
+  conditionOf,
+  firstKeyOf,
+  type Head,
+  headOf,
+  mustBeUnchanged,
+  mustComeFrom,
+  objectIn,
+  type WatchedPlace,
+} from "./place.ts";
 
-export type WatchedPlace = BucketPrefix & {
-  readonly client: S3Client;
-  /** The identity of the bucket, or null if its store is not Cairn. */
-  readonly identity: string | null;
+/** What has lost against the other site, and its name in the target's folder of kept objects. */
+export type Conflict = {
+  readonly name: string;
+  readonly loser: "target's object" | "source's object" | "target's deletion" | "source's deletion";
+  readonly keptAs: string;
 };
 
 export type PairPlan = Pick<CopyPlan, "keeps" | "deletesExtra" | "signal" | "report"> &
-  Pick<UploadTarget, "headers"> & { readonly source: WatchedPlace; readonly target: WatchedPlace };
+  Pick<UploadTarget, "headers"> & {
+    readonly source: WatchedPlace;
+    readonly target: WatchedPlace;
+    /** The ID of a new source that the operator wants the target to follow. */
+    readonly acceptedSource: string | null;
+    onConflict(conflict: Conflict): void;
+  };
 
-type Head = IncomingHttpHeaders;
-
-/** The name by which a mark knows a watched prefix of a bucket. */
-const placeId = (identity: string | null, prefix: string): string =>
-  Bun.SHA256.hash(`${identity}/${prefix}`, "hex").slice(0, 12);
-
-const objectIn = ({ client, bucket, prefix }: WatchedPlace, name: string): RemoteObject => ({
-  client,
-  path: `${bucket}/${prefix}${name}`,
-});
-
-const headOf = ({ client, path }: RemoteObject): Promise<Head | null> =>
-  client.headersOf({ method: "HEAD", path }).catch((error: unknown) => {
-    if (error instanceof EngineError && error.code === "NOT_FOUND") return null;
-    throw error;
-  });
-
-const viaOf = (head: Head): readonly string[] => parseMark(head[MARK_HEADER])?.via ?? [];
-
-/** The first key that begins with `name` below the place, or null if the store's listing has none. */
-export async function firstKeyOf(
-  { client, bucket, prefix }: WatchedPlace,
-  name = "",
-): Promise<string | null> {
-  const listing = listVersions({ client, bucket, hasVersions: false, pageSize: 1 }, prefix + name);
-  return (await listing.next()).value?.key ?? null;
-}
+/** The refusal to touch an object that a new source has never had. */
+export class HeldObject extends EngineError {}
 
 export class Pair {
+  readonly marks: Marks;
   private readonly plan: PairPlan;
-  private readonly ownId: string;
+  private readonly kept: Kept;
 
   constructor(plan: PairPlan) {
     this.plan = plan;
-    this.ownId = placeId(plan.source.identity, plan.source.prefix);
+    this.marks = new Marks(plan.source, plan.target);
+    const encryption = plan.headers[ENCRYPTION];
+    const headers = { ...this.marks.ofChange([]), ...(encryption && { [ENCRYPTION]: encryption }) };
+    this.kept = new Kept(plan.target, plan.signal, headers);
   }
 
-  /** Whether something that came through these places would return to one of them under this name. */
-  isEcho(name: string, via: readonly string[]): boolean {
-    const { identity, prefix } = this.plan.target;
-    if (identity === null || via.length === 0) return false;
-    const key = prefix + name;
-    const folders = Array.from(key.matchAll(/\//g), ({ index }) => key.slice(0, index + 1));
-    return ["", ...folders].some((folder) => via.includes(placeId(identity, folder)));
-  }
-
-  /** Copies, changes or deletes the target's object. Throws S3_CONFLICT while that must wait for the other direction. */
-  async update(name: string, via: Cause["via"]): Promise<void> {
+  /** Copies, changes or deletes the target's object. Throws S3_CONFLICT while that must wait for the other direction or the operator. */
+  async update(name: string, evidence: Evidence): Promise<void> {
     const { source, target, keeps, report } = this.plan;
     const [from, to] = [objectIn(source, name), objectIn(target, name)];
     // The target is read first. If it has nothing unsent then, the source is at least as new.
     const has = await this.targetHeadOf(name);
     const wants = await headOf(from);
-    const mark = { [MARK_HEADER]: markText({ writtenMs: 0, via: [...(via ?? []), this.ownId] }) };
-    if (wants === null) return this.remove(name, has, mark);
+    if (wants === null) return this.remove(name, evidence, has);
+    mustComeFrom(source, wants);
     if (has !== null && keeps === "all") return;
-    if (has === null || !this.isSameContent(wants, has)) {
-      if (has !== null && this.isUnsent(has) && !isLater(wants, has)) throw newerInTarget(to);
-      await this.refuseStaleReturn(name, wants, has);
-      return report(await this.copy(name, via, wants, has));
-    }
-    const copied = { from, to, wants, has, headers: mark };
+    if (has === null || !this.isSameContent(wants, has))
+      return this.copy(name, evidence, wants, has);
+    const copied = { from, to, wants, has, headers: this.marks.ofChange(evidence.via ?? []) };
     const updates = [...lockUpdates(copied), ...(await tagUpdates(copied))];
     if (updates.length === 0) return;
     await this.refuseStaleReturn(name, wants, has);
@@ -109,12 +88,15 @@ export class Pair {
     return isAlias ? null : headOf(objectIn(target, name));
   }
 
-  private cameFromHere(has: Head): boolean {
-    return viaOf(has).includes(this.ownId);
+  private cameFromHere(name: string, has: Head): boolean {
+    return ["source", "earlier"].includes(this.marks.originOf(name, has));
   }
 
-  private isUnsent(has: Head): boolean {
-    return has[UNSENT_HEADER] === "true" && !this.cameFromHere(has);
+  /** Whether the other direction has yet to bring this object, or to bring it back after a restore. */
+  private isUnsent(name: string, has: Head, { via }: Evidence): boolean {
+    if (has[UNSENT_HEADER] !== "true") return false;
+    const origin = this.marks.originOf(name, has);
+    return origin === "earlier" ? via === null : origin !== "source";
   }
 
   /**
@@ -123,8 +105,8 @@ export class Pair {
    */
   private async refuseStaleReturn(name: string, wants: Head, has: Head | null): Promise<void> {
     const { client, bucket: path, prefix } = this.plan.target;
-    if (!this.isEcho(name, viaOf(wants))) return;
-    if (has !== null && this.cameFromHere(has) && isLater(wants, has)) return;
+    if (!this.marks.isEcho(name, viaOf(wants))) return;
+    if (has !== null && this.cameFromHere(name, has) && isLater(wants, has)) return;
     const query = { [UNSENT_PARAMETER]: prefix + name };
     if ((await client.headersOf({ method: "HEAD", path, query }))[UNSENT_HEADER] !== "false")
       throw newerInTarget(objectIn(this.plan.target, name));
@@ -134,56 +116,100 @@ export class Pair {
     const given = { ...wants, ...this.plan.headers };
     const [wanted, kept] = [storedHeadersOf(given), storedHeadersOf(has)];
     return (
-      wants.etag === has.etag &&
-      wants["content-length"] === has["content-length"] &&
+      hasSameData(wants, has) &&
       (ENCRYPTION in has || !(ENCRYPTION in given)) &&
       Object.keys({ ...wanted, ...kept }).every(
-        (name) => (wanted[name] ?? "") === (kept[name] ?? ""),
+        (name) => name === MARK_METADATA || (wanted[name] ?? "") === (kept[name] ?? ""),
       )
     );
   }
 
-  /** The condition that the target still holds what was read. Only Cairn is known to accept it on every write. */
-  private conditionOf(has: Head | null): UploadTarget["conditions"] {
-    if (this.plan.target.identity === null) return {};
-    return has === null ? { "if-none-match": "*" } : { "if-match": has.etag ?? "" };
+  /** Applies the rule for destroying to the target's object. Returns false if that object stays. */
+  private async makeWay(
+    name: string,
+    evidence: Evidence,
+    wants: Head | null,
+    has: Head,
+  ): Promise<boolean> {
+    const { source, target, acceptedSource, onConflict } = this.plan;
+    const { marks, kept } = this;
+    const to = objectIn(target, name);
+    const obstacle = {
+      ...{ origin: marks.originOf(name, has), etag: bareEtagOf(has) },
+      ...{ writtenMs: marks.writtenMsOf(has), rivalMs: wants && Number(wants[WRITTEN_HEADER]) },
+      ...{ isUnsent: this.isUnsent(name, has, evidence), mayLackMark: target.identity === null },
+    };
+    const fate = fateOf(obstacle, evidence, acceptedSource === placeId(source));
+    if (fate === "hold")
+      throw new HeldObject(
+        "S3_CONFLICT",
+        `${JSON.stringify(to.path)} stays, since the source is new to this target`,
+      );
+    if (fate === "keep") {
+      const keptAs = await kept.object(name, to, has.etag ?? "");
+      onConflict({ name, loser: "target's object", keptAs });
+    } else if (fate === "stay" && wants !== null) {
+      const keptAs = await kept.object(name, objectIn(source, name), wants.etag ?? "");
+      onConflict({ name, loser: "source's object", keptAs });
+    } else if (fate === "stay" && evidence.last !== null)
+      onConflict({ name, loser: "source's deletion", keptAs: await kept.deletion(name) });
+    return fate !== "stay";
   }
 
   private async copy(
     name: string,
-    via: Cause["via"],
+    evidence: Evidence,
     wants: Head,
     has: Head | null,
-  ): Promise<CopyEvent> {
-    const { source, target, signal } = this.plan;
+  ): Promise<void> {
+    const { source, target, signal, report, onConflict } = this.plan;
+    const to = objectIn(target, name);
+    if (has !== null && this.isUnsent(name, has, evidence) && !isLater(wants, has))
+      throw newerInTarget(to);
+    // A target that is filled again has lost its own objects, and its changes wait for their return.
+    const isRefill = evidence.stance === "merge" && evidence.via === null;
+    if (!isRefill) await this.refuseStaleReturn(name, wants, has);
+    const isObstacle = has !== null && !hasSameData(wants, has);
+    if (isObstacle && !(await this.makeWay(name, evidence, wants, has))) return;
+    if (has === null && wasDeletedInTarget(evidence, bareEtagOf(wants)))
+      onConflict({ name, loser: "target's deletion", keptAs: await this.kept.deletion(name) });
     const headers = { ...this.plan.headers };
     const { size, etag } = await copyBetweenStores(objectIn(source, name), {
-      ...objectIn(target, name),
-      ...{ headers, conditions: this.conditionOf(has), signal, onBytes: () => {} },
+      ...{ ...to, headers, conditions: conditionOf(target, has), signal, onBytes: () => {} },
       beforeWrite: async (head) => {
-        const isReturn = this.isEcho(name, viaOf(head));
-        if (isReturn && head[MARK_HEADER] !== wants[MARK_HEADER])
-          throw newerInTarget(objectIn(target, name));
-        const places = [...(via ?? (isReturn ? [] : viaOf(head))), this.ownId];
-        headers[MARK_HEADER] = markText({ writtenMs: Number(head[WRITTEN_HEADER]), via: places });
+        mustComeFrom(source, head);
+        // The target's object has not been judged against any other data.
+        if (has !== null && !isObstacle && !hasSameData(head, has)) throw changedMeanwhile(name);
+        const isReturn = this.marks.isEcho(name, viaOf(head));
+        if (isReturn && head[MARK_HEADER] !== wants[MARK_HEADER]) throw newerInTarget(to);
+        const via = evidence.via ?? (isReturn ? [] : viaOf(head));
+        Object.assign(headers, this.marks.ofCopy(name, head, via));
       },
     });
-    return { kind: "copied", from: name, to: name, size, etag };
+    await report({ kind: "copied", from: name, to: name, size, etag });
   }
 
-  private async remove(name: string, has: Head | null, mark: object): Promise<void> {
+  private async remove(name: string, evidence: Evidence, has: Head | null): Promise<void> {
     const { source, target, deletesExtra, report } = this.plan;
     // The status of a HEAD proves no absence, since a proxy may have given it.
     if ((await firstKeyOf(source, name)) === source.prefix + name)
       throw new EngineError("S3_CONFLICT", `${JSON.stringify(name)} is listed, but was not found`);
     if (has === null || !deletesExtra) return;
+    // Nor does a listing, if another bucket has given it.
+    await mustBeUnchanged(source);
     const to = objectIn(target, name);
-    if (this.isUnsent(has)) throw newerInTarget(to);
-    const headers = { ...mark, ...this.conditionOf(has) };
+    if (this.isUnsent(name, has, evidence)) throw newerInTarget(to);
+    if (!(await this.makeWay(name, evidence, null, has))) return;
+    const headers = { ...this.marks.ofChange(evidence.via ?? []), ...conditionOf(target, has) };
     await to.client.headersOf({ method: "DELETE", path: to.path, headers });
     await report({ kind: "deleted", name });
   }
 }
+
+const bareEtagOf = ({ etag = "" }: Head): string => etag.replaceAll('"', "");
+
+const hasSameData = (one: Head, other: Head): boolean =>
+  one.etag === other.etag && one["content-length"] === other["content-length"];
 
 /** Which of two concurrent writes wins. Both directions of a copy give the same answer. */
 function isLater(one: Head, other: Head): boolean {
@@ -191,6 +217,9 @@ function isLater(one: Head, other: Head): boolean {
   const textOf = (head: Head): string => JSON.stringify([head.etag, storedHeadersOf(head)]);
   return leadMs === 0 ? textOf(one) > textOf(other) : leadMs > 0;
 }
+
+const changedMeanwhile = (name: string): EngineError =>
+  new EngineError("S3_CONFLICT", `${JSON.stringify(name)} has changed while it was copied`);
 
 const newerInTarget = ({ path }: RemoteObject): EngineError =>
   new EngineError(

@@ -2,6 +2,7 @@
  * The client of a named subscription to a bucket's changes (docs/design/changes.md).
  */
 import { fromUtf8 } from "../../base/bytes.ts";
+import type { NumberedChange } from "../../s3/feed/read.ts";
 import { FAILURE_LENGTH_MAX, type Subscriber } from "../../s3/feed/schema.ts";
 import { HttpRefusal, rejectHtmlBody } from "../retry.ts";
 import type { S3Client } from "../s3.ts";
@@ -9,18 +10,26 @@ import type { S3Client } from "../s3.ts";
 /** Below the minute after which proxies commonly end a silent request. */
 const WAIT_S = 20;
 
+type CopyPurpose = NonNullable<Subscriber["copy"]>;
+
+export type FeedChange = Pick<NumberedChange, "key" | "etag" | "timeMs" | "replaced"> & {
+  readonly via: readonly string[];
+};
+
 export type ChangePage = {
-  readonly changes: readonly { readonly key: string; readonly via: readonly string[] }[];
+  readonly changes: readonly FeedChange[];
   /** Changes are missing, so everything must be compared. */
   readonly hasGap: boolean;
   /** The position after this page. */
   readonly position: string;
+  /** What the subscription is for. A source of 0.7.0 does not say. */
+  readonly copy?: CopyPurpose;
 };
-
-type CopyPurpose = NonNullable<Subscriber["copy"]>;
 
 export const hasS3Code = (error: unknown, ...codes: readonly string[]): boolean =>
   error instanceof HttpRefusal && codes.includes(error.answer.s3Code ?? "");
+
+const pageIn = (body: Uint8Array): ChangePage => JSON.parse(fromUtf8(rejectHtmlBody(body)));
 
 export class Subscription {
   readonly name: string;
@@ -41,10 +50,20 @@ export class Subscription {
     this.reader = purpose.reader;
   }
 
+  /** The page at the stored cursor, or null if there is no such subscription. */
+  async peek(): Promise<ChangePage | null> {
+    try {
+      return pageIn(await this.send("GET", { reader: null }));
+    } catch (error) {
+      if (hasS3Code(error, "NoSuchSubscription")) return null;
+      throw error;
+    }
+  }
+
   /** Waits a while for the changes after `from`, or after the stored cursor. */
   async read(from: string | null): Promise<ChangePage> {
     const query = { wait: String(WAIT_S), from };
-    return JSON.parse(fromUtf8(rejectHtmlBody(await this.send("GET", query, 1_000 * WAIT_S))));
+    return pageIn(await this.send("GET", query, 1_000 * WAIT_S));
   }
 
   /** Stores the cursor, unless `position` is null, and the reason why it is held up. */

@@ -5,16 +5,19 @@
 import type { S3Rows } from "../metadata/rows.ts";
 import type { Bucket, ObjectVersion } from "../metadata/schema.ts";
 import { changesFrom, feedOf, GAP_EVENT, START_EVENT, subscribersIn } from "./read.ts";
-import { changeRow, feedKeys, PLACE_COUNT_MAX } from "./schema.ts";
+import { changeRow, feedKeys, PLACE_COUNT_MAX, type Subscriber } from "./schema.ts";
 
 /** The header of a copy's writes, which holds a `CopyMark`. An object keeps it, but passes it to no copy. */
 export const MARK_HEADER = "x-cairn-copy";
-/** The header in which a copy's reads name its source bucket. The other three answer it. */
+/** The header in which a copy's reads name its source bucket. The following ones answer it. */
 export const PEER_HEADER = "x-cairn-peer";
 export const BUCKET_HEADER = "x-cairn-bucket";
+/** The history of the cluster that answers. In a request it is that of the copy's source. */
+export const HISTORY_HEADER = "x-cairn-history";
 export const WRITTEN_HEADER = "x-cairn-written-ms";
 export const UNSENT_HEADER = "x-cairn-unsent";
-/** The parameter of HeadBucket that asks whether a key has an unsent change. */
+export const ELSEWHERE_HEADER = "x-cairn-sent-elsewhere";
+/** The parameter of HeadBucket that asks about one key or prefix. */
 export const UNSENT_PARAMETER = "cairn-key";
 const MARK = new RegExp(`^\\d{1,15}( [\\da-f]{12}){1,${PLACE_COUNT_MAX}}$`);
 
@@ -36,21 +39,49 @@ export const markOf = ({ headers }: Pick<ObjectVersion, "headers">): CopyMark | 
 /** A text that distinguishes a bucket from those of other clusters, whatever its name and address. */
 export const identityOf = ({ id, createdMs }: Bucket): string => `${id}-${createdMs}`;
 
-/** The cursors of the copies that take this key to the bucket `peer`. */
-const cursorsToward = (rows: S3Rows, { id }: Bucket, peer: string, key: string): number[] =>
-  subscribersIn(rows, id, ["subscription"])
-    .filter(({ copy }) => copy?.target === peer && key.startsWith(copy.prefix))
-    .map(({ cursor }) => cursor);
+/** The identity that stands for every bucket of a store that is not Cairn. */
+export const OTHER_STORE = "other";
+
+const tagOf = (history: string): string => Bun.SHA256.hash(history, "hex").slice(0, 12);
+
+/** The `reader` of a copy's subscription: the history of its target, and the ID of its process. */
+export const readerOf = (history: string, id: string): string => `${tagOf(history)}_${id}`;
+
+/** Whether a reader copied to another history of its target. One of 0.7.0 names none. */
+export const isReaderOfOther = (reader: string, history: string): boolean =>
+  reader.includes("_") && !reader.startsWith(tagOf(history));
+
+/** The subscriptions of the copies that take this key to the bucket `peer`. */
+const copiesToward = (rows: S3Rows, { id }: Bucket, peer: string, key: string): Subscriber[] =>
+  subscribersIn(rows, id, ["subscription"]).filter(
+    ({ copy }) => copy?.target === peer && key.startsWith(copy.prefix),
+  );
+
+/** Whether keys with this prefix are copied to some bucket of Cairn, but not to `peer`. */
+export function isSentElsewhere(
+  rows: S3Rows,
+  { id }: Bucket,
+  peer: string,
+  prefix: string,
+): boolean {
+  const targets = subscribersIn(rows, id, ["subscription"]).flatMap(({ copy }) =>
+    copy && (prefix.startsWith(copy.prefix) || copy.prefix.startsWith(prefix)) ? copy.target : [],
+  );
+  return !targets.includes(peer) && targets.some((each) => each !== OTHER_STORE);
+}
 
 /** Whether a copy of this bucket to the bucket `peer` has yet to deal with this version. */
 export function isUnsent(
   rows: S3Rows,
   bucket: Bucket,
-  peer: string,
+  peer: { readonly identity: string; readonly history: string | undefined },
   key: string,
   version: ObjectVersion,
 ): boolean {
-  return cursorsToward(rows, bucket, peer, key).some((cursor) => {
+  return copiesToward(rows, bucket, peer.identity, key).some(({ cursor, copy }) => {
+    // What was sent before the peer was restored may be lost there.
+    if (peer.history !== undefined && isReaderOfOther(copy?.reader ?? "", peer.history))
+      return true;
     const next = rows.get(feedKeys.change(bucket.id, cursor), changeRow);
     if (next === null) return cursor < (feedOf(rows, bucket.id)?.first ?? 0);
     return [START_EVENT, GAP_EVENT].includes(next.event) || next.stamp <= version.stamp;
@@ -60,7 +91,7 @@ export function isUnsent(
 /** Whether such a copy may have a change of this key ahead that a user made. It reads only one page of them. */
 export function hasUnsentChange(rows: S3Rows, bucket: Bucket, peer: string, key: string): boolean {
   const count = feedOf(rows, bucket.id)?.count ?? 0;
-  return cursorsToward(rows, bucket, peer, key).some((cursor) => {
+  return copiesToward(rows, bucket, peer, key).some(({ cursor }) => {
     const page = changesFrom(rows, bucket.id, cursor);
     return cursor + page.length < count || page.some((each) => each.key === key && !each.via);
   });

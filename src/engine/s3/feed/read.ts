@@ -9,6 +9,7 @@ import {
   type Feed,
   feedKeys,
   feedRow,
+  REPLACED_HEADER,
   SUBSCRIBER_KINDS,
   type Subscriber,
   type SubscriberKind,
@@ -24,7 +25,18 @@ const PAGE_COUNT = 256;
 const PAGE_BYTES = 128 * 1_024;
 const LISTED_COUNT_MAX = 100;
 
-export type NumberedChange = Change & { readonly seq: number };
+export type NumberedChange = Change & {
+  readonly seq: number;
+  /** The ETag of the object that the change replaced or deleted. It is empty for none, and absent if unknown. */
+  readonly replaced?: string | undefined;
+};
+
+const numbered = (change: Change, seq: number): NumberedChange => ({
+  ...change,
+  seq,
+  headers: change.headers.filter(({ name }) => name !== REPLACED_HEADER),
+  replaced: change.headers.find(({ name }) => name === REPLACED_HEADER)?.value,
+});
 
 export const feedOf = (rows: S3Rows, feed: number): Feed | null =>
   rows.get(feedKeys.head(feed), feedRow);
@@ -60,7 +72,7 @@ export function changesFrom(rows: S3Rows, feed: number, cursor: number): Numbere
   const from = Math.max(cursor, head.first);
   const changes = rows
     .page(feedKeys.changesOf(feed), feedKeys.change(feed, from), PAGE_COUNT, PAGE_BYTES)
-    .map(({ value }, at) => ({ ...changeRow.decode(value), seq: from + at }));
+    .map(({ value }, at) => numbered(changeRow.decode(value), from + at));
   if (cursor >= head.first) return changes;
   const { stamp = 0, timeMs = 0 } = changes[0] ?? {};
   return [{ ...gapIn(head.bucket, feed, stamp, timeMs), seq: head.first - 1 }];

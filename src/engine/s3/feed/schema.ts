@@ -48,6 +48,9 @@ export const feedRow = record("feed", {
 });
 export type Feed = ReturnType<typeof feedRow.decode>;
 
+/** The entry of a change's `headers` with the ETag of the object that it replaced or deleted. Only subscriptions get it. */
+export const REPLACED_HEADER = "x-cairn-replaced";
+
 export const changeRow = record("change", {
   /** The name of S3's event, such as `s3:ObjectCreated:Put`. */
   event: text(64),

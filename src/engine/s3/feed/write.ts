@@ -24,6 +24,7 @@ import {
   type Feed,
   feedKeys,
   feedRow,
+  REPLACED_HEADER,
   SUBSCRIBERS_MAX,
   type Subscriber,
   subscriberRow,
@@ -51,13 +52,19 @@ function append(rows: S3Rows, feed: number, head: Feed, change: Change): void {
   putFeed(rows, feed, { ...head, count: head.count + 1 });
 }
 
-/** Appends a change of an object to the feeds that have a subscriber. */
+function hasSubscription(rows: S3Rows, feed: number): boolean {
+  const prefix = feedKeys.subscribersOf("subscription", feed);
+  return rows.page(prefix, prefix, 1).length > 0;
+}
+
+/** Appends a change of an object to the feeds that have a subscriber. `replaced` is what it took away. */
 export function recordChange(
   { rows, trail, stamp, timeMs, bucketName, via }: MetadataTxn,
   bucket: Bucket,
   event: string,
   key: string,
   version: ObjectVersion,
+  replaced: ObjectVersion | null,
 ): void {
   for (const feed of [bucket.id, ALL_BUCKETS]) {
     const head = feedOf(rows, feed);
@@ -65,10 +72,13 @@ export function recordChange(
     const { size, etag, encryption } = version;
     // Without the customer's key, not even a HEAD shows the metadata.
     const isBare = event.startsWith("s3:ObjectRemoved:") || encryption?.isCustomer === true;
+    const headers = isBare ? [] : version.headers.filter(({ name }) => KEPT_HEADER.test(name));
+    if (hasSubscription(rows, feed))
+      headers.push({ name: REPLACED_HEADER, value: replaced?.etag ?? "" });
     append(rows, feed, head, {
       ...{ event, bucket: bucketName, bucketId: bucket.id, key, size, etag, stamp, timeMs },
       versionId: bucket.versioning === "" ? "" : versionIdOf(version),
-      headers: isBare ? [] : version.headers.filter(({ name }) => KEPT_HEADER.test(name)),
+      headers,
       by: trail.by,
       via: via ?? (version.stamp === stamp ? (markOf(version)?.via ?? null) : null),
     });

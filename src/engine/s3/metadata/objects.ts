@@ -155,7 +155,8 @@ export function addVersion(
   };
   version.auditSeq = change.trail.recordVersion("put", key, version, digests);
   link(change, bucket.id, key, { version, isCurrent: !content.isMarker });
-  recordChange(change, bucket, event, key, version);
+  const before = replaced?.isCurrent ? replaced.version : current;
+  recordChange(change, bucket, event, key, version, before);
   const isNamed = !isNull || content.isMarker;
   return { versionId: isNamed ? versionIdOf(version) : "", isMarker: content.isMarker };
 }
@@ -311,7 +312,7 @@ function deleteObject(
     found.version,
     isBypassed ? "retention bypassed" : undefined,
   );
-  recordChange(change, bucket, "s3:ObjectRemoved:Delete", key, found.version);
+  recordChange(change, bucket, "s3:ObjectRemoved:Delete", key, found.version, found.version);
   return versionId === null ? NO_RESULT : { versionId, isMarker };
 }
 
@@ -340,7 +341,7 @@ function updateVersion(
   rows.put(rowOf(bucket.id, key, found), objectRow.encode(version));
   trail.recordChange(kind, key, version, detail);
   const isUntagged = kind === "tag" && version.tags.length === 0;
-  recordChange(change, bucket, UPDATE_EVENTS[isUntagged ? "untag" : kind], key, version);
+  recordChange(change, bucket, UPDATE_EVENTS[isUntagged ? "untag" : kind], key, version, null);
   return { versionId: bucket.versioning === "" ? "" : versionIdOf(version), isMarker: false };
 }
 

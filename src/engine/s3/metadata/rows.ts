@@ -13,6 +13,7 @@ import { logKindIn } from "../../paxos/services/log-kind.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../../paxos/services/overlay.ts";
 import { overlaid, type View } from "../../paxos/services/view.ts";
 import { prefixEnd } from "../../store/keys.ts";
+import { lastJumpOf } from "../../store/versions.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import { prefixes } from "./schema.ts";
 
@@ -67,6 +68,11 @@ export class S3Rows {
   /** Whether the cluster's log is a Rekor log, which takes no audit records. */
   isLogRekor(): boolean {
     return logKindIn(this.view).isRekor;
+  }
+
+  /** A number for the cluster's history, which changes with each restore or recovery. It is 0 before the first. */
+  history(): number {
+    return lastJumpOf({ get: (key) => this.view.get(key)?.value });
   }
 
   /** The version that last wrote the row. */

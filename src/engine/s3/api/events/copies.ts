@@ -3,8 +3,11 @@
  */
 import {
   BUCKET_HEADER,
+  ELSEWHERE_HEADER,
+  HISTORY_HEADER,
   hasUnsentChange,
   identityOf,
+  isSentElsewhere,
   isUnsent,
   MARK_HEADER,
   markOf,
@@ -15,31 +18,39 @@ import {
   WRITTEN_HEADER,
 } from "../../feed/copies.ts";
 import { feedOf } from "../../feed/read.ts";
-import type { ObjectVersion } from "../../metadata/schema.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
+import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
 import type { S3Call } from "../call.ts";
+
+const identityHeaders = (rows: S3Rows, bucket: Bucket): Record<string, string> => ({
+  [BUCKET_HEADER]: identityOf(bucket),
+  [HISTORY_HEADER]: String(rows.history()),
+});
 
 export function bucketHeadersForCopy(call: S3Call): Record<string, string> | null {
   const [peer, key] = [call.headers.get(PEER_HEADER), call.query.get(UNSENT_PARAMETER)];
   if (peer === undefined) return null;
-  if (key === undefined) return { [BUCKET_HEADER]: identityOf(call.bucket) };
-  return {
-    [UNSENT_HEADER]: String(call.read((rows) => hasUnsentChange(rows, call.bucket, peer, key))),
-  };
+  const { bucket } = call;
+  return call.read((rows) => ({
+    ...identityHeaders(rows, bucket),
+    [ELSEWHERE_HEADER]: String(isSentElsewhere(rows, bucket, peer, key ?? "")),
+    ...(key !== undefined && { [UNSENT_HEADER]: String(hasUnsentChange(rows, bucket, peer, key)) }),
+  }));
 }
 
 export function objectHeadersForCopy(
   call: S3Call,
   version: ObjectVersion,
 ): Record<string, string> | null {
-  const peer = call.headers.get(PEER_HEADER);
-  if (peer === undefined) return null;
+  const identity = call.headers.get(PEER_HEADER);
+  if (identity === undefined) return null;
+  const peer = { identity, history: call.headers.get(HISTORY_HEADER) };
   const { deps } = call.services.table;
-  return {
+  return deps.read((rows) => ({
+    ...identityHeaders(rows, call.bucket),
     [WRITTEN_HEADER]: String(markOf(version)?.writtenMs ?? version.modifiedMs),
-    [UNSENT_HEADER]: String(
-      deps.read((rows) => isUnsent(rows, call.bucket, peer, call.key, version)),
-    ),
-  };
+    [UNSENT_HEADER]: String(isUnsent(rows, call.bucket, peer, call.key, version)),
+  }));
 }
 
 /** A command's `via`. It is null in a bucket without a feed, whose leader may be too old to read it. */

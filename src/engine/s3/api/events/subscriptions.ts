@@ -82,7 +82,11 @@ const shownChange = ({
   timeMs,
   by,
   via,
-}: NumberedChange): object => ({ event, key, versionId, size, etag, timeMs, by, via: via ?? [] });
+  replaced,
+}: NumberedChange): object => ({
+  ...{ event, key, versionId, size, etag, timeMs, by },
+  ...{ via: via ?? [], replaced },
+});
 
 /** Answers with the changes after the cursor or `from`, and waits up to `wait` seconds for the first. */
 export async function readSubscription(call: S3Call): Promise<S3Response> {
@@ -110,7 +114,9 @@ export async function readSubscription(call: S3Call): Promise<S3Response> {
       event === GAP_EVENT || (event === START_EVENT && key === subscriber.name);
     const hasGap = given === null || page.some(isGap);
     const remaining = call.read((rows) => feedOf(rows, call.bucket.id)?.count ?? next) - next;
-    return jsonResponse({ changes, hasGap, position: `${subscriber.id}-${next}`, remaining });
+    const position = `${subscriber.id}-${next}`;
+    const copy = subscriber.copy ?? undefined;
+    return jsonResponse({ changes, hasGap, position, remaining, copy });
   }
 }
 

@@ -26,8 +26,8 @@ export const CONTENT_HEADERS = [
 const REDIRECT_HEADER = "x-amz-website-redirect-location";
 /** The mark by which `s3 import` knows its own copies. It is stored with an object, but never copied. */
 export const IMPORT_HEADER = "x-cairn-import";
-const META_PREFIX = "x-amz-meta-";
-const METADATA_BYTES_MAX = 2_048;
+export const META_PREFIX = "x-amz-meta-";
+export const METADATA_BYTES_MAX = 2_048;
 const HEADERS_BYTES_MAX = 8_192;
 const HEADER_COUNT_MAX = 128;
 const OBJECT_TAGS_MAX = 10;

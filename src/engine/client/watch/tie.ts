@@ -1,0 +1,85 @@
+/**
+ * Ties a watched copy to the two buckets that are at its addresses now, and takes their subscription.
+ */
+import { randomUUID } from "node:crypto";
+import { EngineError } from "../../base/errors.ts";
+import {
+  HISTORY_HEADER,
+  isReaderOfOther,
+  OTHER_STORE,
+  PEER_HEADER,
+  readerOf,
+} from "../../s3/feed/copies.ts";
+import type { Stance } from "./fate.ts";
+import { firstKeyOf, openPlace, type PlaceAddress, type WatchedPlace } from "./place.ts";
+import { Subscription } from "./subscription.ts";
+
+/** The part of a reader's ID which says that the subscription began again for a new target. */
+const REFILLS = "refills";
+const NAME_HASH_LENGTH = 8;
+
+export type TiePlan = {
+  readonly source: PlaceAddress;
+  readonly target: PlaceAddress;
+  /** The subscription's name. */
+  readonly name: string;
+  /** The target is the cluster that runs the copy, so other clusters may run the same line. */
+  readonly isPulled: boolean;
+  /** Stands for the options that decide what the target holds. With other ones, everything is compared again. */
+  readonly terms: string;
+};
+
+export type Tie = {
+  readonly source: WatchedPlace;
+  readonly target: WatchedPlace;
+  readonly subscription: Subscription;
+  /** The stance of a comparison that is due now. */
+  readonly stance: Stance;
+  /** The usual name, if it belongs to a copy to another bucket and this one has just got a name of its own. */
+  readonly takenName: string | null;
+};
+
+/** Creates the subscription, or takes it over. `before` is the tie that this process had until now. */
+export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
+  const [source, target] = [await openPlace(plan.source), await openPlace(plan.target)];
+  if (source.identity === null)
+    throw new EngineError(
+      "USAGE",
+      "--watch needs a source in Cairn 0.7.0 or later; `cairn s3 import URL` catches up with any other store",
+    );
+  // A read behind a load balancer must not be older than the change that caused it.
+  for (const { client } of [source, target])
+    client.commonHeaders = {
+      [PEER_HEADER]: source.identity,
+      [HISTORY_HEADER]: source.history,
+      "x-cairn-consistency": "linearizable",
+    };
+  const identity = target.identity ?? OTHER_STORE;
+  const usual = new Subscription(source.client, source.bucket, plan.name);
+  const ofUsual = await usual.peek();
+  const usualTarget = ofUsual?.copy?.target ?? identity;
+  const isOthers = ![identity, before?.target.identity].includes(usualTarget);
+  const own = new Subscription(source.client, source.bucket, ownName(plan.name, identity));
+  const ofOwn = plan.isPulled ? await own.peek() : null;
+  const isNameTaken = plan.isPulled && isOthers && ofOwn === null;
+  const [subscription, stored] = isNameTaken || ofOwn !== null ? [own, ofOwn] : [usual, ofUsual];
+  const { target: storedTarget = identity, reader = "" } = stored?.copy ?? {};
+  const isNewTarget = storedTarget !== identity || isReaderOfOther(reader, target.history);
+  const refills = isNameTaken || isNewTarget || (reader.includes(REFILLS) && stored?.hasGap);
+  const purpose = {
+    ...{ prefix: source.prefix, target: identity },
+    reader: readerOf(target.history, (refills ? REFILLS : "") + randomUUID()),
+    terms: Bun.SHA256.hash(JSON.stringify([identity, plan.terms]), "hex"),
+  };
+  // An empty target may have replaced the one that the cursor describes. Other terms reset the cursor.
+  if (isNewTarget || (await firstKeyOf(target)) === null)
+    await subscription.take({ ...purpose, terms: "reset" });
+  await subscription.take(purpose);
+  const isFirst = stored === null && before === null;
+  const stance = refills ? "merge" : isFirst ? "first" : "follow";
+  return { source, target, subscription, stance, takenName: isNameTaken ? plan.name : null };
+}
+
+const ownName = (name: string, identity: string): string =>
+  name.slice(0, -NAME_HASH_LENGTH) +
+  Bun.SHA256.hash(`${name} ${identity}`, "hex").slice(0, NAME_HASH_LENGTH);

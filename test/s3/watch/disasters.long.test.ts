@@ -1,0 +1,7 @@
+/** No object vanishes from both sites of a watched copy. The campaign beside it runs 1,000 seeds. */
+import { test } from "bun:test";
+import { runDisasters } from "./disasters.ts";
+
+test("no acknowledged object vanishes through rebuilds, restores and failovers", async () => {
+  for (let seed = 1; seed <= 120; seed++) await runDisasters(seed);
+}, 600_000);

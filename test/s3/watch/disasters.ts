@@ -1,0 +1,247 @@
+/** A seeded run of two sites that are rebuilt, restored, emptied and failed over, under writes to both. */
+import { expect } from "bun:test";
+import { HeldObject } from "../../../src/engine/client/watch/pair.ts";
+import { Copy, Site, turns, until } from "./sites.ts";
+
+export const LAYOUTS = ["one way", "both ways", "to another store"];
+const KEYS = ["a", "b", "c", "d"];
+/** A key that only `empty` deletes. It stands for the many objects of a real bucket that never change. */
+const ANCHOR = "anchor";
+const etagOf = (value: string): string => Bun.MD5.hash(value, "hex");
+const ownKeysOf = (site: Site) =>
+  [...site.etags].filter(([key]) => !key.startsWith(".cairn-kept/"));
+
+/**
+ * The invariant is that an acknowledged object stays on one of the sites, until a user replaces or deletes it
+ * or a disaster takes its last copy. It is checked before every request of a copy.
+ */
+class Run implements Disposable {
+  private state: number;
+  private serial = 0;
+  private readonly sites = [new Site("east"), new Site("west")];
+  private readonly copies: Copy[];
+  private readonly deletesExtra: boolean;
+  /** The objects that must exist somewhere, by ETag. */
+  private readonly owed = new Map<string, string>();
+  private readonly written = new Set<string>();
+  private readonly vanished = new Set<string>();
+  /** The keys in which a target that does not copy back may differ, since a user has changed them there. */
+  private readonly touched = new Set<string>();
+  private readonly restores = new Map<Site, () => void>();
+  private readonly story: string[] = [];
+  private isRough = false;
+
+  constructor(
+    private readonly seed: number,
+    private readonly layout: string,
+  ) {
+    this.state = seed * 7_919 + 1;
+    const [east, west] = this.sites;
+    this.pick(this.sites).skewMs = this.pick([0, 0, 3_600_000, -3_600_000]);
+    west.isOtherStore = layout === "to another store";
+    this.deletesExtra = this.below(4) > 0;
+    this.copies = [this.copyOf(east, west)];
+    if (layout === "both ways") this.copies.push(this.copyOf(west, east));
+  }
+
+  async run(): Promise<void> {
+    for (const copy of this.copies) await copy.start();
+    await this.write(this.sites[0], ANCHOR);
+    await this.work([this.sites[0]], 4);
+    await this.rest();
+    for (const site of this.sites) this.restores.set(site, site.backUp());
+    for (let round = 0; round < 3; round++) {
+      this.isRough = true;
+      await this.work(this.layout === "both ways" ? this.sites : [this.sites[0]], 6);
+      const site = this.pick(this.sites);
+      const disaster = this.pick(["rebuild", "restore", "empty", "failOver"]);
+      this.story.push(`${disaster} ${site.bucket}`);
+      await this[disaster](site);
+      await this.rest();
+      if (this.below(2) === 0) this.restores.set(site, site.backUp());
+    }
+  }
+
+  [Symbol.dispose](): void {
+    for (const copy of this.copies) copy.kill();
+  }
+
+  private below(count: number): number {
+    this.state = (this.state * 48_271) % 2_147_483_647;
+    return this.state % count;
+  }
+
+  private pick<Item>(items: readonly Item[]): Item {
+    return items[this.below(items.length)];
+  }
+
+  private copyOf(from: Site, to: Site): Copy {
+    const copy = new Copy(from, to, { deletesExtra: this.deletesExtra });
+    const slowness = this.pick([2, 6, 16]);
+    copy.link = () => {
+      for (const etag of this.missing()) this.vanished.add(this.owed.get(etag));
+      if (!this.isRough) return { turns: 0 };
+      const luck = this.below(40);
+      return {
+        turns: this.below(slowness),
+        loses: ["request", "answer"][luck],
+        damages: luck === 2,
+      };
+    };
+    return copy;
+  }
+
+  private missing(): string[] {
+    const present = new Set(this.sites.flatMap((site) => [...site.etags.values()]));
+    return [...this.owed.keys()].filter((etag) => !present.has(etag));
+  }
+
+  /** A user writes or deletes a key. What the site had there at that very commit is no longer owed. */
+  private async write(site: Site, key: string, deletes = false): Promise<void> {
+    const value = `${site.bucket}-${key}-${++this.serial}`;
+    this.story.push(deletes ? `delete ${site.bucket}/${key}` : value);
+    this.written.add(etagOf(value));
+    const { commit } = site.table;
+    site.table.commit = (command) => {
+      const isOwn = deletes
+        ? command.kind === "delete" && !command.via
+        : command.etag === etagOf(value);
+      if (!isOwn) return commit(command);
+      this.owed.delete(site.etags.get(key));
+      if (!deletes) this.owed.set(etagOf(value), value);
+      return commit(command);
+    };
+    const { status } = await site.user(deletes ? "DELETE" : "PUT", key, {
+      body: deletes ? "" : value,
+    });
+    site.table.commit = commit;
+    expect(status).toBe(deletes ? 204 : 200);
+    if (site === this.sites[1] && this.copies.length === 1) this.touched.add(key);
+  }
+
+  private async work(sites: Site[], stepCount: number): Promise<void> {
+    for (let step = 0; step < stepCount; step++) {
+      const [site, act] = [this.pick(sites), this.below(12)];
+      if (act === 0) await this.restart(this.pick(this.copies));
+      // Another store takes no condition, so a write that races with the copy's can be lost.
+      else if (site.isOtherStore && !this.sites[0].isDown) continue;
+      else await this.write(site, this.pick(KEYS), act < 4);
+      await turns(this.below(30));
+    }
+  }
+
+  /** Starts a copy again as its service would, unless one of its sites is down. */
+  private async restart(copy: Copy): Promise<void> {
+    if (copy.from.isDown || copy.to.isDown) return;
+    this.story.push(`restart from ${copy.from.bucket}`);
+    copy.kill();
+    await copy.start();
+  }
+
+  /** Runs `lose` on the site. Its own copy may die with it, and applications write before that starts again. */
+  private async strike(site: Site, lose: () => void): Promise<void> {
+    const dead = this.copies.filter(() => this.below(2) === 0);
+    for (const copy of dead) copy.kill();
+    for (const etag of this.missing()) this.vanished.add(this.owed.get(etag));
+    lose();
+    for (const etag of this.missing()) this.owed.delete(etag);
+    const [east, west] = this.sites;
+    const isSafe = site === east && this.copies.length === 1;
+    const survivors = isSafe && this.story.at(-1).startsWith("rebuild") ? ownKeysOf(west) : [];
+    // The source must hold something, since an empty one deletes nothing anyway.
+    if (!site.isOtherStore) await this.write(site, "heartbeat");
+    for (const copy of dead) await this.restart(copy);
+    await turns(this.below(200));
+    // Writes that were on their way still arrive, so only the anchor is sure to stay as it is.
+    for (const [key, etag] of survivors.filter(([key]) => key === ANCHOR))
+      expect([...this.context, west.etags.get(key)]).toEqual([...this.context, etag]);
+    await this.work(this.sites, 5);
+  }
+
+  private async rebuild(site: Site): Promise<void> {
+    await this.strike(site, () => site.rebuild());
+    this.restores.set(site, site.backUp());
+  }
+
+  private async restore(site: Site): Promise<void> {
+    // Nothing shows that another store was restored.
+    if (!site.isOtherStore) await this.strike(site, this.restores.get(site));
+  }
+
+  private async empty(site: Site): Promise<void> {
+    if (site.isOtherStore) return;
+    for (const [key] of ownKeysOf(site)) await this.write(site, key, true);
+    await this.work(this.sites, 3);
+  }
+
+  /** The site goes down with changes that it has not sent, and users work on the other until it returns. */
+  private async failOver(site: Site): Promise<void> {
+    const [east, west] = this.sites;
+    const other = site === east ? west : east;
+    site.isDown = true;
+    await turns(40);
+    await this.work([other], 6);
+    if (this.below(3) === 0)
+      other.master.run({ kind: "feed-trim", feeds: [other.found.id], keptCount: 1 });
+    site.isDown = false;
+    await turns(this.below(100));
+    if (this.layout !== "one way" || site === west || this.copies.length > 1) return;
+    this.story.push("go back");
+    this.copies.push(this.copyOf(west, east));
+    await this.copies[1].start();
+  }
+
+  private get context(): unknown[] {
+    return [this.seed, this.layout, this.story.join(", ")];
+  }
+
+  /** Waits until no copy has anything left to do. The operator accepts a new source where a copy asks for that. */
+  private async calm(): Promise<void> {
+    const isIdle = ({ from, isTied }: Copy): boolean =>
+      isTied && from.lags.every(({ backlog, missed }) => backlog + missed === 0);
+    await until(async () => {
+      for (const copy of this.copies) {
+        if (!copy.news.splice(0).some(({ error }) => error instanceof HeldObject)) continue;
+        copy.more.acceptedSource = copy.from.id;
+        await this.restart(copy);
+      }
+      return this.copies.every(isIdle);
+    }).catch((cause) => {
+      const states = this.copies.map(({ from, error }) => [from.lags, error?.message]);
+      throw new Error(JSON.stringify([...this.context, states]), { cause });
+    });
+  }
+
+  /** The links stop failing. Nothing may be missing or damaged then, and the sites must agree. */
+  private async rest(): Promise<void> {
+    const [east, west] = this.sites;
+    this.isRough = false;
+    await this.calm();
+    await this.write(east, ANCHOR);
+    await this.calm();
+    const { context } = this;
+    expect([...context, ...this.vanished, ...this.missing()]).toEqual(context);
+    for (const site of this.sites)
+      expect([...context, ...[...site.etags].filter(this.isDamaged, this)]).toEqual(context);
+    const compared = (site: Site) =>
+      ownKeysOf(site).filter(
+        ([key]) => !this.touched.has(key) && (east.etags.has(key) || this.mirrors),
+      );
+    if (this.deletesExtra || this.copies.length === 1)
+      expect([...context, ...compared(west)]).toEqual([...context, ...compared(east)]);
+  }
+
+  /** Whether the second site must also lack what the first lacks. */
+  private get mirrors(): boolean {
+    return this.deletesExtra && this.copies.length === 2;
+  }
+
+  private isDamaged([key, etag]: string[]): boolean {
+    return !this.written.has(etag) && !key.endsWith(".not-deleted");
+  }
+}
+
+export async function runDisasters(seed: number): Promise<void> {
+  using run = new Run(seed, LAYOUTS[seed % LAYOUTS.length]);
+  await run.run();
+}

@@ -1,0 +1,302 @@
+/** What a watched copy does when a site is rebuilt, restored or written to, each in one order of events. */
+import { expect, test } from "bun:test";
+import { Copy, Site, settled, turns, until } from "./sites.ts";
+
+const UP = { turns: 0 };
+const STORES = ["a Cairn", "another store"];
+
+/** Two sites, and a copy that has brought these keys over. Each object holds its own key. */
+async function copied(keys: string[], store = "a Cairn", more = {}) {
+  const [a, b] = [new Site("east"), new Site("west")];
+  b.isOtherStore = store === "another store";
+  for (const key of keys) await put(a, key, key);
+  const copy = await new Copy(a, b, more).start();
+  await settled(a);
+  return Object.assign(copy, { a, b });
+}
+
+const put = (site: Site, key: string, body: string) => site.user("PUT", key, { body });
+const told = (copy: Copy, kind: string) =>
+  until(() => copy.news.some((each) => each.kind === kind));
+
+async function contents(site: Site): Promise<Record<string, string>> {
+  const entries = [];
+  for (const key of site.etags.keys()) entries.push([key, (await site.read(key)).slice(0, -1)]);
+  return Object.fromEntries(entries);
+}
+
+async function restart(copy: Copy): Promise<void> {
+  copy.kill();
+  copy.news.length = 0;
+  await copy.start();
+}
+
+test.each(STORES)(
+  "a rebuilt source changes nothing that %s has, until it is accepted",
+  async (store) => {
+    using copy = await copied(["old", "ledger"], store);
+    const { a, b } = copy;
+    copy.kill();
+    await put(b, "failover", "failover");
+    a.rebuild();
+    for (const key of ["heartbeat", "ledger"]) await put(a, key, "new");
+    for (const _ of ["start", "restart"]) {
+      await restart(copy);
+      await told(copy, "compared");
+      expect(copy.news).toContainEqual({ kind: "new-source" });
+      const survivors = { old: "old", ledger: "ledger", failover: "failover" };
+      expect(await contents(b)).toEqual({ ...survivors, heartbeat: "new" });
+    }
+    await until(() => a.lags[0].failure?.includes("the source is new"));
+    for (const key of ["old", "failover"]) await put(a, key, key);
+    copy.more.acceptedSource = a.id;
+    await restart(copy);
+    await settled(a);
+    expect(await contents(b)).toEqual({ ...(await contents(a)), ".cairn-kept/ledger": "ledger" });
+  },
+);
+
+test("without deletions, a rebuilt source's later write waits too", async () => {
+  using copy = await copied(["invoice"], "a Cairn", { deletesExtra: false });
+  const { a, b } = copy;
+  a.rebuild();
+  await until(() => copy.isTied);
+  await settled(a);
+  await put(a, "invoice", "another one");
+  await until(() => a.lags[0].failure !== null || a.lags[0].backlog === 0);
+  expect(await contents(b)).toEqual({ invoice: "invoice" });
+});
+
+test("a source that is rebuilt in the middle of a comparison deletes and replaces nothing", async () => {
+  for (const written of ["heartbeat", "k"]) {
+    using copy = await copied(["k"]);
+    const { a, b } = copy;
+    copy.more.terms = "other";
+    let rebuilding = null;
+    copy.link = (method, path) => {
+      // The copy's own reader would notice the rebuild first.
+      if (rebuilding !== null && path === "east" && method === "POST") return { turns: 300 };
+      if (method !== "HEAD" || path !== "west/k" || rebuilding !== null) return UP;
+      a.rebuild();
+      rebuilding = put(a, written, "new");
+      return { turns: 10 };
+    };
+    const answer = a.answer.bind(a);
+    a.answer = async (request) => {
+      if (request.path.includes("wait=")) await turns(rebuilding === null ? 0 : 300);
+      return answer(request);
+    };
+    await restart(copy);
+    await until(() => rebuilding !== null);
+    await turns(100);
+    expect(await b.read("k")).toBe("k#");
+  }
+});
+
+test("a site's own objects are safe from the rebuilt bucket that they were sent to", async () => {
+  using there = await copied(["own"]);
+  const { a, b } = there;
+  there.kill();
+  b.rebuild();
+  await put(b, "heartbeat", "new");
+  using back = await new Copy(b, a).start();
+  await told(back, "compared");
+  expect(await contents(a)).toEqual({ own: "own", heartbeat: "new" });
+  await restart(there);
+  await settled(a, b);
+  expect([await contents(b), back.conflicts]).toEqual([await contents(a), []]);
+});
+
+test.each(STORES)(
+  "%s that is rebuilt is filled again, and keeps what users wrote there",
+  async (store) => {
+    for (const isRunning of [true, false]) {
+      using copy = await copied(["one", "two"], store);
+      const { a, b } = copy;
+      if (!isRunning) copy.kill();
+      b.rebuild();
+      await put(b, "own", "own");
+      if (!isRunning) await restart(copy);
+      await until(() => copy.isTied);
+      await settled(a);
+      expect(await contents(b)).toEqual({ one: "one", two: "two", own: "own" });
+    }
+  },
+);
+
+test("a restored target is filled again", async () => {
+  using copy = await copied(["one"]);
+  const { a, b } = copy;
+  const restore = b.backUp();
+  await put(a, "two", "two");
+  await settled(a);
+  copy.kill();
+  restore();
+  await restart(copy);
+  await settled(a);
+  expect(await contents(b)).toEqual({ one: "one", two: "two" });
+});
+
+test.each(STORES)("%s follows a restored source, and keeps what that has lost", async (store) => {
+  using copy = await copied(["ledger", "same", "rewritten"], store);
+  const { a, b } = copy;
+  const restore = a.backUp();
+  for (const key of ["ledger", "invoice", "rewritten"]) await put(a, key, "friday");
+  await settled(a);
+  restore();
+  await put(a, "rewritten", "saturday");
+  await until(() => copy.isTied);
+  await settled(a);
+  const names = ["invoice", "ledger", "rewritten"].map((key) => `.cairn-kept/${key}`);
+  const kept = Object.fromEntries(names.map((name) => [name, "friday"]));
+  expect(await contents(b)).toEqual({ ...(await contents(a)), ...kept });
+  expect(copy.conflicts).toEqual(names.map((name) => `target's object: ${name}`));
+  await put(a, "same", "replaced by a user");
+  await a.user("DELETE", "ledger");
+  await settled(a);
+  expect(await contents(b)).toEqual({ ...(await contents(a)), ...kept });
+});
+
+test("a source whose machines are all put back to an older copy replaces nothing newer for good", async () => {
+  using copy = await copied(["ledger"]);
+  const { a, b } = copy;
+  const saved = [...a.master.layer.rows];
+  await put(a, "ledger", "friday");
+  await settled(a);
+  copy.kill();
+  Object.assign(a.master.layer, { rows: new Map(saved), order: null });
+  copy.more.terms = "other";
+  await restart(copy);
+  await settled(a);
+  expect(await contents(b)).toEqual({ ledger: "ledger", ".cairn-kept/ledger": "friday" });
+});
+
+test("a restored site that is copied both ways gets its newer objects back", async () => {
+  using there = await copied(["ledger"]);
+  const { a, b } = there;
+  using back = await new Copy(b, a).start();
+  await settled(a, b);
+  const restore = a.backUp();
+  for (const key of ["ledger", "invoice"]) await put(a, key, "friday");
+  await put(b, "own", "own");
+  await settled(a, b);
+  back.kill();
+  restore();
+  await until(
+    () => there.isTied && there.news.filter(({ kind }) => kind === "compared").length > 1,
+  );
+  const newer = { ledger: "friday", invoice: "friday", own: "own" };
+  expect(await contents(b)).toEqual(newer);
+  await restart(back);
+  await settled(a, b);
+  expect([await contents(a), await contents(b)]).toMatchObject([newer, newer]);
+});
+
+test.each(STORES)(
+  "after a failover to %s the later change wins, and the other is listed",
+  async (store) => {
+    using copy = await copied(["both", "earlier", "deleted-here", "deleted-there", "plain"], store);
+    const { a, b } = copy;
+    copy.kill();
+    await put(b, "earlier", "west");
+    for (const key of ["both", "earlier", "deleted-there", "plain"]) await put(a, key, "east");
+    await a.user("DELETE", "deleted-here");
+    b.skewMs = 5_000;
+    for (const key of ["both", "deleted-here"]) await put(b, key, "west");
+    await b.user("DELETE", "deleted-there");
+    await restart(copy);
+    await settled(a);
+    expect(await contents(b)).toEqual({
+      ...{
+        both: "west",
+        ".cairn-kept/both": "east",
+        earlier: "east",
+        ".cairn-kept/earlier": "west",
+      },
+      ...{ "deleted-here": "west", ".cairn-kept/deleted-here.not-deleted": "" },
+      ...{ "deleted-there": "east", ".cairn-kept/deleted-there.not-deleted": "", plain: "east" },
+    });
+    expect(copy.conflicts).toHaveLength(4);
+  },
+);
+
+test("a second conflict of a key keeps the first, and a key of the greatest length is kept too", async () => {
+  const long = "k".repeat(1_024);
+  using copy = await copied(["k", long]);
+  const { a, b } = copy;
+  for (const [key, value] of [
+    ["k", "first"],
+    ["k", "second"],
+    [long, "long"],
+  ]) {
+    await put(b, key, value);
+    await put(a, key, `over ${value}`);
+    await settled(a);
+  }
+  const kept = Object.entries(await contents(b)).filter(([key]) => key.startsWith(".cairn-kept/"));
+  expect(kept.map(([, value]) => value).sort()).toEqual(["first", "long", "second"]);
+});
+
+test("the very first comparison does what its options say, and a later one keeps the target's own objects", async () => {
+  const [a, b] = [new Site("east"), new Site("west")];
+  for (const key of ["k", "seeded"]) await put(a, key, key);
+  for (const key of ["k", "extra"]) await put(b, key, "stale");
+  await put(b, "seeded", "seeded");
+  using copy = await new Copy(a, b).start();
+  await settled(a);
+  await put(a, "seeded", "replaced");
+  await settled(a);
+  expect(await contents(b)).toEqual({ k: "k", seeded: "replaced" });
+  copy.kill();
+  await a.user("DELETE", "?cairn-subscription=to-west");
+  await a.user("DELETE", "k");
+  await put(b, "own", "own");
+  await restart(copy);
+  await settled(a);
+  expect(await contents(b)).toEqual({ seeded: "replaced", ".cairn-kept/own": "own" });
+});
+
+test("an object that a user has renamed in another store does not pass for the source's", async () => {
+  using copy = await copied(["k"], "another store");
+  const { a, b } = copy;
+  const mark = (await b.user("HEAD", "k")).headers["x-amz-meta-cairn-copy"];
+  await b.user("PUT", "renamed", { body: "x", headers: { "x-amz-meta-cairn-copy": mark } });
+  copy.more.terms = "other";
+  await restart(copy);
+  await settled(a);
+  expect(await contents(b)).toEqual({ k: "k", ".cairn-kept/renamed": "x" });
+});
+
+test("an object with all the metadata that fits goes to another store without a mark", async () => {
+  using copy = await copied([], "another store");
+  const { a, b } = copy;
+  await a.user("PUT", "k", { body: "k", headers: { "x-amz-meta-a": "m".repeat(2_047) } });
+  await settled(a);
+  expect(await contents(b)).toEqual({ k: "k" });
+});
+
+test("more refused keys than the copy holds stop no other, and all arrive in the end", async () => {
+  using copy = await copied([], "a Cairn", { backlogCountMax: 3 });
+  const { a, b } = copy;
+  copy.link = (method, path) => ({ turns: 0, refuses: method === "PUT" && path.includes("/hr") });
+  for (const key of ["hr1", "hr2", "hr3", "hr4", "hr5", "sales"]) await put(a, key, key);
+  await until(() => b.etags.has("sales"));
+  await turns(30);
+  expect(a.lags).toMatchObject([{ backlog: 6, failure: "west/hr1: denied" }]);
+  copy.link = () => UP;
+  await settled(a);
+  expect(await contents(b)).toEqual(await contents(a));
+});
+
+test("two clusters that pull with the same line each get a subscription, also if they start together", async () => {
+  const [main, ...pullers] = ["main", "east", "west"].map((bucket) => new Site(bucket));
+  const more = { isPulled: true, name: "sync-docs-12345678" };
+  using stack = new DisposableStack();
+  const copies = pullers.map((site) => stack.use(new Copy(main, site, more)));
+  await Promise.all(copies.map((copy) => copy.start()));
+  await until(() => main.lags.length === 2);
+  for (const copy of copies) await restart(copy);
+  await put(main, "k", "k");
+  await until(() => pullers.every((site) => site.etags.has("k")));
+  expect([main.lags.length, ...copies.map(({ error }) => error)]).toEqual([2, null, null]);
+});
