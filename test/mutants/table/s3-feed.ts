@@ -15,7 +15,7 @@ const tested = (name: string, title: string, edit: Edit): Mutant => ({
 
 export const feedMutants: readonly Mutant[] = [
   seeded("deletion-not-recorded", [
-    'recordChange(change, bucket, "s3:ObjectRemoved:Delete", key, found.version);',
+    'recordChange(change, bucket, "s3:ObjectRemoved:Delete", key, found.version, found.version);',
     "",
   ]),
   seeded("failure-counts-as-taken", [

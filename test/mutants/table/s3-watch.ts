@@ -35,15 +35,12 @@ export const watchMutants: readonly Mutant[] = [
   ]),
   bug("earlier-write-wins", "two concurrent writes", ["«!isLater(wants, has)»", "false"]),
   bug("no-condition", "during a copy", ["if («identity === null») return {};", "true"]),
-  loss("rebuilt-source-wipes", [
-    'return isSourceAccepted ? «"keep" : "hold"»;',
-    '"destroy" : "destroy"',
-  ]),
+  loss("rebuilt-source-wipes", ['return «isSourceAccepted ? "keep" : "hold"»;', '"destroy"']),
   loss("rebuilt-target-unnoticed", ["«mustBeUnchanged(tie.target)»", "Promise.resolve()"]),
   loss("restore-rolls-back", ['«seal[0] === this.sealOf(name, has)[0]» ? "source"', "true"]),
   loss("returning-site-overwrites", [
-    '(rivalMs ?? last?.timeMs ?? 0) ? «"stay" : "keep"»',
-    '"destroy" : "destroy"',
+    'return «stance === "merge" && writtenMs > (rivalMs ?? last?.timeMs ?? 0) ? "stay" : "keep"»;',
+    '"destroy"',
   ]),
   loss("loser-not-kept", ['«await kept.object(name, to, has.etag ?? "")»', "name"]),
   loss("second-conflict-not-kept", ["const isTaken = «plain !== null» &&", "false"]),
