@@ -8,7 +8,7 @@ import { mapInOrder } from "../../base/in-order.ts";
 import { checksumHeaderOf, hasherOf } from "../../s3/api/body/checksums.ts";
 import { PART_COUNT_MAX, type UploadTarget } from "../multipart.ts";
 import { OtherStore, unlessRefused } from "../other-store.ts";
-import { isTransient, type RetryPolicy, withRetries } from "../retry.ts";
+import { HttpRefusal, isTransient, type RetryPolicy, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
 import { DamageError, ENCRYPTION, matchesEtag, PartHasher, partCountOf } from "./digests.ts";
 
@@ -28,11 +28,25 @@ export type RemoteObject = {
 export type ByteRange = { readonly from: number; readonly to: number };
 type Reading = Pick<UploadTarget, "signal" | "retry">;
 
-/** A version ID needs no condition, and SeaweedFS would test that against the newest version. */
+/** A version is read without a condition, which SeaweedFS would test against the newest version. */
 function readRequest({ path, versionId, etag }: RemoteObject): S3ClientRequest {
-  const isPinned = versionId !== undefined && versionId !== "null";
-  const headers = isPinned || !etag ? {} : { "if-match": etag };
+  const headers = versionId !== undefined || !etag ? {} : { "if-match": etag };
   return { method: "GET", path, query: versionQuery(versionId), headers };
+}
+
+/** Reads an object, and fails with status 412 if it has changed. Of the versions, only "null" can. */
+export async function readUnchanged(
+  object: RemoteObject,
+  more: Partial<S3ClientRequest>,
+): Promise<IncomingMessage> {
+  const request = readRequest(object);
+  const headers = { ...request.headers, ...more.headers };
+  const response = await object.client.send({ ...request, ...more, headers });
+  const { path, versionId, etag } = object;
+  if (versionId !== "null" || !etag || response.headers.etag === etag) return response;
+  response.destroy();
+  const message = `${JSON.stringify(path)}: it has changed`;
+  throw new HttpRefusal({ code: "S3_CONFLICT", message }, { status: 412 });
 }
 
 export class SourceObject {
@@ -54,9 +68,8 @@ export class SourceObject {
   }
 
   static async open(object: RemoteObject, reading: Reading): Promise<SourceObject> {
-    const request = { ...readRequest(object), signal: reading.signal };
-    const headers = { ...request.headers, "x-amz-checksum-mode": "ENABLED" };
-    const get = (): Promise<IncomingMessage> => object.client.send({ ...request, headers });
+    const more = { signal: reading.signal, headers: { "x-amz-checksum-mode": "ENABLED" } };
+    const get = (): Promise<IncomingMessage> => readUnchanged(object, more);
     return new SourceObject(object, reading, await withRetries(reading.retry, get));
   }
 
@@ -171,9 +184,8 @@ export class SourceObject {
       this.unread = null;
       return unread;
     }
-    const request = readRequest(this.object);
-    const headers = { ...request.headers, ...(!isWhole && { range: `bytes=${from}-${to - 1}` }) };
-    const response = await this.object.client.send({ ...request, headers, signal });
+    const headers = isWhole ? {} : { range: `bytes=${from}-${to - 1}` };
+    const response = await readUnchanged(this.object, { headers, signal });
     const given = Number(response.headers["content-length"]);
     if (Object.is(given, to - from)) return response;
     response.destroy();
