@@ -5,9 +5,10 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized, sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { OtherStore, unlessRefused } from "../../engine/client/other-store.ts";
+import { OtherStore } from "../../engine/client/other-store.ts";
 import { withRetries } from "../../engine/client/retry.ts";
 import { attempt, type ImportJob } from "../../engine/client/s3-import/job.ts";
+import { originsOf } from "../../engine/client/s3-import/source.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { retryPolicyOf, slowWorkReporter } from "../cli/long-work.ts";
@@ -34,7 +35,16 @@ export const s3Import = command({
     { name: "url", description: "the source's S3 address" },
     { name: "bucket", many: true, optional: true, description: "only these buckets, and no users" },
   ],
-  options: [dryRunOption, noProgressOption, nodeOption],
+  options: [
+    {
+      name: "adopt",
+      type: "flag",
+      description: "also replace and delete what was imported from a former or another source",
+    },
+    dryRunOption,
+    noProgressOption,
+    nodeOption,
+  ],
   errors: [...S3_ERRORS, "BAD_OPTION", "DIFFERENCES"],
   hints: {
     S3_DENIED: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to the source's root key",
@@ -58,12 +68,14 @@ export const s3Import = command({
     };
     const retry = retryPolicyOf({ timeoutMs, logLine });
     const source = new OtherStore(store, named[0] ?? "", timeoutMs);
-    const { isMinio, origins } = await withRetries(retry, () => bucketsOf(source, named));
+    const { isMinio, origins } = await withRetries(retry, () =>
+      originsOf(source, source.url, named),
+    );
     const counts = { change: 0, difference: 0, note: 0 };
     const isDryRun = options["dry-run"];
     const job: ImportJob = {
       ...{ source, target: await openS3Client(ctx), isMinio, isDryRun, retry },
-      ...{ cluster: await resolveCluster(ctx.cluster), timeoutMs },
+      ...{ cluster: await resolveCluster(ctx.cluster), timeoutMs, adopts: options.adopt },
       tally: {
         keys: 0,
         found: 0,
@@ -129,26 +141,3 @@ export const s3Import = command({
 
 const progressText = ({ tally }: ImportJob): string =>
   `${tally.copied} of ${tally.found} versions copied, ${sizeText(tally.doneBytes)} of ${sizeText(tally.foundBytes)}, ${tally.keys} keys checked`;
-
-/** The buckets to import, each with a text that identifies it: its creation time, or else its address. */
-async function bucketsOf(source: OtherStore, named: readonly string[]) {
-  const request = { method: "GET", path: "" };
-  const listing = source.url.includes("{bucket}")
-    ? Promise.resolve(null)
-    : source.xml(request, "ListAllMyBucketsResult");
-  const list = await (named.length === 0 ? listing : unlessRefused(listing));
-  if (list === null && named.length === 0)
-    throw new EngineError("USAGE", "a URL with {bucket} needs the names of the buckets");
-  const all = new Map(
-    (list?.child("Buckets")?.all("Bucket") ?? []).map((each) => [
-      each.text("Name") ?? "",
-      each.text("CreationDate") ?? source.url,
-    ]),
-  );
-  const origins = new Map(named.map((name) => [name, all.get(name) ?? source.url]));
-  const first = named.length === 0 ? request : { method: "HEAD", path: named[0] ?? "" };
-  const { server } = await source.headersOf(first);
-  // A proxy may replace the Server header, but MinIO also names itself as the owner.
-  const isMinio = server === "MinIO" || list?.child("Owner")?.text("DisplayName") === "minio";
-  return { isMinio, origins: named.length === 0 ? all : origins };
-}

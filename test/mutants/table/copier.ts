@@ -25,6 +25,13 @@ const importBug = (name: string, edit: Edit): Mutant => ({
   edits: [edit],
 });
 
+const destroying = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `copier.import-${name}`,
+  test: ["s3/import/destroying", title],
+  edits: [edit],
+});
+const MODEL = "an import destroys only";
+
 export const copierMutants: readonly Mutant[] = [
   bug("size-decides", "a change of equal size", ['if («keeps === "same-size"»)', "true"]),
   bug("deletes-after-failure", "after a failed copy", ["this.tally.failed > 0", "false"]),
@@ -103,6 +110,26 @@ export const copierMutants: readonly Mutant[] = [
     test: ["s3/import/identities", "no step makes a key stronger"],
     edits: [["!this.unchanged.has(subject)", "false"]],
   },
+  destroying("follows-rebuilt-source", MODEL, [
+    "existsSinceMs < (mark.readMs ?? copy.modifiedMs)",
+    "true",
+  ]),
+  destroying("adopts-unasked", MODEL, ["if («this.job.adopts»)", "true"]),
+  destroying("trusts-listing", MODEL, ["if («!isUnlisted» ||", "true"]),
+  destroying("takes-marker-for-absence", MODEL, ["refusal.isDeleteMarker !== true", "true"]),
+  destroying("deletes-unconfirmed", MODEL, [
+    "if («plan.removals.length > 0») await this.sides.source.confirm",
+    "false",
+  ]),
+  destroying("replaces-unconfirmed", MODEL, ["if («replaces») await this.sides", "false"]),
+  destroying("follows-refilled-minio", "partly filled", ["hasFixedDate: «isMinio»", "false"]),
+  destroying("follows-other-account", "another account", ["hashOf(url, «account», key)", '""']),
+  destroying("follows-restore", "a restore has", ["isRolledBack(each, mark)", "false"]),
+  destroying("keeps-unread-allows", "a denied setting", ["denialsOf(kept)", "kept"]),
+  destroying("ignores-unread-block", "a denied setting", [
+    'this.denied.has("publicAccessBlock")',
+    "false",
+  ]),
   importBug("stores-in-clear", ["...(«head[ENCRYPTION] !== undefined» && {", "false"]),
   importBug("locks-by-default", ["this.sides.hasDefaultRetention", "false"]),
   importBug("lifts-denials", ["denialsOf(present[name])", "undefined"]),

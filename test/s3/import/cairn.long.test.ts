@@ -4,6 +4,7 @@ import { resolveCluster } from "../../../src/engine/client/cluster.ts";
 import { S3Client } from "../../../src/engine/client/s3.ts";
 import { BucketImporter } from "../../../src/engine/client/s3-import/bucket.ts";
 import { attempt, type ImportJob } from "../../../src/engine/client/s3-import/job.ts";
+import { originsOf } from "../../../src/engine/client/s3-import/source.ts";
 import { UpBench } from "../../node/up-bench.ts";
 import { clientOf, putInParts, versionsOf } from "./stores.ts";
 
@@ -38,6 +39,7 @@ test("an import loses, locks and exposes nothing", async () => {
     const job: ImportJob = {
       ...{ source: source.client, target: target.client, isMinio: false, isDryRun: false },
       ...{ cluster: await resolveCluster(here.data), timeoutMs: 60_000, retry: { waitMs: 60_000 } },
+      adopts: false,
       tally: {
         keys: 0,
         found: 0,
@@ -50,7 +52,9 @@ test("an import loses, locks and exposes nothing", async () => {
       },
       report: async (kind, _, text) => void (kind === "difference" && differences.push(text)),
     };
-    await attempt(job, bucket, "refused", () => new BucketImporter(job, bucket, "origin").run());
+    const { origins } = await originsOf(source.client, source.url, [bucket]);
+    const importer = new BucketImporter(job, bucket, origins.get(bucket)!);
+    await attempt(job, bucket, "refused", () => importer.run());
     return differences;
   };
   const statusOf = async (path: string): Promise<number> =>

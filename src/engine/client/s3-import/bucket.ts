@@ -4,15 +4,18 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { forEachConcurrent } from "../../base/in-order.ts";
-import { pluralized, sizeText } from "../../base/text.ts";
+import { pluralized, shellQuote, sizeText } from "../../base/text.ts";
 import { UNKNOWN_KEYS_HEADER } from "../../s3/api/access/policy-operations.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { configurationXml } from "../../s3/api/lock/operations.ts";
 import { requestCluster } from "../ask-in-turn.ts";
+import type { BucketListing } from "../copier/listing.ts";
 import { isSameBucket } from "../other-store.ts";
-import { withRetries } from "../retry.ts";
+import { HttpRefusal, withRetries } from "../retry.ts";
+import type { S3Client } from "../s3.ts";
 import { attempt, type ImportJob } from "./job.ts";
 import { ObjectImporter } from "./objects.ts";
+import type { Origin } from "./origin.ts";
 import {
   adaptSettings,
   type BucketSettings,
@@ -22,6 +25,7 @@ import {
   readSettings,
   type SettingName,
 } from "./settings.ts";
+import { SourceBucket } from "./source.ts";
 
 const PARALLEL_KEY_COUNT = 32;
 const VERSIONING_ON = element("VersioningConfiguration", leaf("Status", "Enabled"));
@@ -31,14 +35,15 @@ const PUBLIC_GRANT = /\/groups\/global\/(All|Authenticated)Users/;
 export class BucketImporter {
   private readonly job: ImportJob;
   private readonly bucket: string;
-  private readonly origin: string;
+  private readonly origin: Origin;
+  /** The sub-resources that the source's key may not read. */
+  private readonly denied = new Set<SettingName | "acl">();
   /** The settings of the bucket in Cairn, or null while it does not exist. */
   private present: BucketSettings | null = null;
   private wanted: BucketSettings = {};
   private lifting: Promise<void> | null = null;
 
-  /** `origin` identifies the source bucket. */
-  constructor(job: ImportJob, bucket: string, origin: string) {
+  constructor(job: ImportJob, bucket: string, origin: Origin) {
     this.job = job;
     this.bucket = bucket;
     this.origin = origin;
@@ -48,9 +53,14 @@ export class BucketImporter {
   async run(): Promise<void> {
     const { job, bucket } = this;
     await this.readBothSides();
-    const isShared = await this.survey();
+    const source = new SourceBucket(this.origin, this.listingOf(job.source, this.wanted));
+    const isShared = await this.survey(this.objects(source));
+    if (this.denied.size > 0) {
+      const names = [...this.denied].join(", ");
+      await job.report("difference", bucket, `the source's key may not read its ${names}`);
+    }
     if (!job.isDryRun) await this.prepare();
-    const objects = this.objects();
+    const objects = this.objects(source);
     await forEachConcurrent(objects.keys(), PARALLEL_KEY_COUNT, (key) => objects.update(key));
     for (const [loss, count] of objects.losses)
       await job.report("note", bucket, `${loss} in ${pluralized(count, "version")}`);
@@ -61,13 +71,14 @@ export class BucketImporter {
 
   private async readBothSides(): Promise<void> {
     const { job, bucket: path } = this;
-    const { wanted, notes } = adaptSettings(await readSettings(job, job.source, path), job.isMinio);
+    const readOwn = (name: string) => readIfAny(job, job.target, { path, query: { [name]: "" } });
+    const settings = await readSettings((name) => this.readSource(name));
+    const { wanted, notes } = adaptSettings(settings, job.isMinio);
     this.wanted = wanted;
     for (const note of notes) await job.report("note", path, note);
-    const [sourceAcl, targetAcl] = await Promise.all(
-      [job.source, job.target].map((side) => readIfAny(job, side, { path, query: { acl: "" } })),
-    );
-    if (typeof targetAcl === "string") this.present = await readSettings(job, job.target, path);
+    const [sourceAcl, targetAcl] = await Promise.all([this.readSource("acl"), readOwn("acl")]);
+    if (typeof targetAcl === "string") this.present = await readSettings(readOwn);
+    this.keepDeniedSettings();
     if (this.present && !job.isDryRun && (await isSameBucket(job.source, job.target, `${path}/`)))
       throw new EngineError("USAGE", "the source is this very bucket");
     const [wasPublic, isPublic] = [sourceAcl, targetAcl].map((acl) => PUBLIC_GRANT.test(acl ?? ""));
@@ -77,19 +88,41 @@ export class BucketImporter {
       await job.report("difference", path, "its public ACL is not copied");
   }
 
+  private readSource(name: SettingName | "acl"): Promise<string | null> {
+    const { job, bucket: path } = this;
+    return readIfAny(job, job.source, { path, query: { [name]: "" } }).catch((error: unknown) => {
+      if (!(error instanceof HttpRefusal) || error.answer.status !== 403) throw error;
+      this.denied.add(name);
+      return null;
+    });
+  }
+
+  /** A setting that cannot be read stays as it is in Cairn. Only a policy's Allow goes, since it may be outdated. */
+  private keepDeniedSettings(): void {
+    for (const name of this.denied) {
+      const kept = name === "acl" ? undefined : this.present?.[name];
+      if (name === "acl" || kept === undefined) continue;
+      const wanted = name === "policy" ? denialsOf(kept) : kept;
+      if (wanted !== undefined) this.wanted[name] = wanted;
+    }
+  }
+
   /** Counts the work. Returns whether the bucket in Cairn holds objects that are not the source's. */
-  private async survey(): Promise<boolean> {
+  private async survey(objects: ObjectImporter): Promise<boolean> {
     const { job, bucket } = this;
-    const objects = this.objects();
     const found = { keys: 0, writes: 0, bytes: 0, removals: 0, foreignKey: "" };
+    const orphaned = { count: 0, key: "" };
     await forEachConcurrent(objects.keys(), PARALLEL_KEY_COUNT, async (histories) => {
-      const { writes, removals, foreign } = await objects.survey(histories);
+      const { writes, removals, foreign, orphans } = await objects.survey(histories);
       found.keys += Math.sign(histories.source.length);
       found.writes += writes.length;
       for (const { size } of writes) found.bytes += size;
       found.removals += removals.length;
       if (foreign.length > 0) found.foreignKey ||= histories.key;
+      orphaned.count += orphans.length;
+      if (orphans.length > 0) orphaned.key ||= histories.key;
     });
+    if (orphaned.count > 0) await job.report("difference", bucket, this.orphansText(orphaned));
     if (found.keys === 0 && found.removals > 0)
       throw new EngineError("S3_CONFLICT", "the source is empty, and its copies are not removed");
     // The source's policy could expose the objects of others, and its lifecycle rules could delete them.
@@ -97,7 +130,7 @@ export class BucketImporter {
     if (found.foreignKey !== "" && changed.length > 0)
       throw new EngineError(
         "S3_CONFLICT",
-        `in Cairn it has other settings (${changed.join(", ")}), and objects that no import wrote, such as ${JSON.stringify(found.foreignKey)}`,
+        `in Cairn it has other settings (${changed.join(", ")}), and objects that no import wrote from this source, such as ${JSON.stringify(found.foreignKey)}`,
       );
     job.tally.found += found.writes;
     job.tally.foundBytes += found.bytes;
@@ -109,6 +142,15 @@ export class BucketImporter {
         `copy ${pluralized(found.writes, "version")} (${sizeText(found.bytes)})`,
       );
     return found.foreignKey !== "";
+  }
+
+  private orphansText({ count, key }: { readonly count: number; readonly key: string }): string {
+    const [url, bucket] = [this.origin.url, this.bucket].map(shellQuote);
+    return [
+      `Cairn keeps ${pluralized(count, "imported version")} that the source lacks, such as ${JSON.stringify(key)},`,
+      "because the source may have been rebuilt or restored since, or be another store.",
+      `To replace or delete such versions, run \`cairn s3 import ${url} ${bucket} --adopt\``,
+    ].join(" ");
   }
 
   /** Gives the bucket what the copies need, and takes away what would expose or expire them. */
@@ -143,6 +185,7 @@ export class BucketImporter {
     let obstacle = showsOldVersion
       ? "it would expose a version that the source has replaced"
       : null;
+    if (this.denied.has("publicAccessBlock")) obstacle = "the public access block is unknown";
     for (const name of changedSettings(wanted, this.present ?? {})) {
       const isSet = await attempt(job, bucket, `its setting ${name} was not copied`, async () => {
         if (name === "policy" && obstacle !== null) throw new EngineError("FAILED", obstacle);
@@ -185,18 +228,16 @@ export class BucketImporter {
     else present[name] = body;
   }
 
-  private objects(): ObjectImporter {
-    const { job, bucket, present, origin } = this;
-    const sideOf = (client: ImportJob["source"], { versioning }: BucketSettings) => ({
-      client,
-      bucket,
-      hasVersions: versioning !== undefined,
-      retry: job.retry,
-    });
+  private listingOf(client: S3Client, { versioning }: BucketSettings): BucketListing {
+    const { job, bucket } = this;
+    return { client, bucket, hasVersions: versioning !== undefined, retry: job.retry };
+  }
+
+  private objects(source: SourceBucket): ObjectImporter {
+    const { job, present } = this;
     return new ObjectImporter(job, {
-      source: sideOf(job.source, this.wanted),
-      target: present && sideOf(job.target, present),
-      origin,
+      source,
+      target: present && this.listingOf(job.target, present),
       hasDefaultRetention: present?.["object-lock"]?.includes("DefaultRetention") === true,
       beforeWrite: () => this.beforeWrite(),
     });

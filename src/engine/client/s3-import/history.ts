@@ -5,12 +5,12 @@
 import type { ListedVersion } from "../copier/listing.ts";
 
 export type Original = ListedVersion & {
-  /** The mark that a copy of this version gets. */
+  /** The part of a copy's mark that names this version. */
   readonly mark: string;
 };
 
 export type Present = ListedVersion & {
-  /** The mark that an import from this source gave it, or null if something else wrote it. */
+  /** That part of its mark, or null unless an import from this source wrote it. */
   readonly mark: string | null;
 };
 

@@ -25,6 +25,8 @@ export type ImportJob = {
   readonly timeoutMs: number;
   readonly isMinio: boolean;
   readonly isDryRun: boolean;
+  /** Whether the copies of any import count as copies from this source. */
+  readonly adopts: boolean;
   readonly retry: RetryPolicy;
   /** The work of all buckets so far. `keys` counts those checked, `found` the versions to copy, and `equal` those that matched in the end. */
   readonly tally: Record<

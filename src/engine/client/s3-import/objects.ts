@@ -18,6 +18,7 @@ import {
   LOCK_MODE,
   LOCK_UNTIL,
   type RemoteObject,
+  readUnchanged,
 } from "../copier/remote-copy.ts";
 import { ENCRYPTION, storedHeadersOf } from "../copier/server-copy.ts";
 import { compareNames } from "../copier/side.ts";
@@ -26,6 +27,15 @@ import { HttpRefusal, isTransient, withRetries } from "../retry.ts";
 import { versionQuery } from "../s3.ts";
 import { type HistoryPlan, type Original, type Present, planHistory } from "./history.ts";
 import { attempt, type ImportJob } from "./job.ts";
+import {
+  type ImportMark,
+  isFrom,
+  isRolledBack,
+  markText,
+  parseMark,
+  versionHash,
+} from "./origin.ts";
+import type { SourceBucket } from "./source.ts";
 
 const VERSION_COUNT_MAX = 100_000;
 const PARALLEL_HEAD_COUNT = 4;
@@ -43,11 +53,9 @@ export type KeyHistories = {
 };
 
 type Sides = {
-  readonly source: BucketListing;
+  readonly source: SourceBucket;
   /** The bucket in Cairn, or null if it does not exist yet. */
   readonly target: BucketListing | null;
-  /** Identifies the source bucket, so that the copies of another one are not taken for ours. */
-  readonly origin: string;
   /** Whether the bucket in Cairn would lock a copy that brings no retention of its own. */
   readonly hasDefaultRetention: boolean;
   beforeWrite(): Promise<void>;
@@ -55,8 +63,11 @@ type Sides = {
 
 type Heads = Map<string, IncomingHttpHeaders | null>;
 
-const hashOf = (...parts: unknown[]): string =>
-  Bun.SHA256.hash(JSON.stringify(parts), "hex").slice(0, 24);
+type KeyPlan = HistoryPlan & {
+  /** The foreign versions that an import wrote, but not from the source as it is now. */
+  readonly orphans: readonly ListedVersion[];
+};
+
 const versionText = ({ id }: ListedVersion): string =>
   id === "null" ? "the object" : `version ${id}`;
 /** Whether a request failed because its object has changed since it was listed. */
@@ -81,7 +92,7 @@ export class ObjectImporter {
 
   /** Joins the listings of both sides by key. */
   async *keys(prefix = ""): AsyncGenerator<KeyHistories> {
-    const [source, target] = [this.sides.source, this.sides.target].map((side) =>
+    const [source, target] = [this.sides.source.listing, this.sides.target].map((side) =>
       historiesOf(side, prefix),
     ) as [Histories, Histories];
     let [a, b] = [(await source.next()).value, (await target.next()).value];
@@ -96,8 +107,8 @@ export class ObjectImporter {
   }
 
   /** Plans by the listings alone if they agree, and otherwise reads the marks. */
-  async survey(histories: KeyHistories): Promise<HistoryPlan> {
-    const plan = this.planOf(histories, new Map());
+  async survey(histories: KeyHistories): Promise<KeyPlan> {
+    const plan = await this.planOf(histories, new Map());
     if (plan.foreign.length + plan.holes.length === 0) return plan;
     const heads = await withRetries(this.job.retry, () => this.headsOf(histories));
     return this.planOf(histories, heads);
@@ -113,10 +124,13 @@ export class ObjectImporter {
       unused = null;
       const histories = given ?? (await this.listAgain(key));
       const heads = await this.headsOf(histories);
-      const plan = this.planOf(histories, heads);
+      const plan = await this.planOf(histories, heads);
       // A long listing of a busy bucket may skip a version, so it is no evidence for a removal.
       if (plan.removals.length > 0 && !isFresh) return once();
-      if (plan.foreign.length === 0) await this.carryOut(histories, plan, heads);
+      if (plan.foreign.length > 0) return;
+      const isUnlisted = plan.removals.length > 0 && histories.source.length === 0;
+      if (!isUnlisted || (await this.isGone(histories)))
+        await this.carryOut(histories, plan, heads);
     };
     for (let round = 1; round <= ROUND_COUNT_MAX; round++)
       try {
@@ -127,6 +141,26 @@ export class ObjectImporter {
         break;
       }
     this.showsOldVersion ||= listed.source.length > 1;
+  }
+
+  /** Whether the source itself says that it has no version of a key. MinIO lists no `a/b` beside an `a`. */
+  private async isGone({ key, target }: KeyHistories): Promise<boolean> {
+    const path = this.pathOf(key);
+    const answer = await headOf({ client: this.job.source, path }).catch((error: unknown) => {
+      if (error instanceof HttpRefusal && !isTransient(error)) return error;
+      throw error;
+    });
+    const refusal = answer instanceof HttpRefusal ? answer.answer : null;
+    if (refusal?.status === 404 && refusal.isDeleteMarker !== true) return true;
+    const newest = target.at(-1);
+    const isEqual =
+      answer instanceof HttpRefusal
+        ? refusal?.isDeleteMarker === true && newest?.isMarker
+        : answer.etag === newest?.etag;
+    this.reported.add(key);
+    const text = "the source does not list it, but has not deleted it, so its copy stays as it is";
+    await this.job.report(isEqual ? "note" : "difference", path, text);
+    return false;
   }
 
   /** Reports a key whose requests keep failing, as with a damaged object. Throws if a whole store may be down. */
@@ -140,12 +174,14 @@ export class ObjectImporter {
 
   /** Reports how a key differs. In a dry run, what an import would mend is no difference. */
   async compare(histories: KeyHistories): Promise<void> {
-    const { pairs, writes, removals, holes, foreign } = await this.survey(histories);
+    const { pairs, writes, removals, holes, foreign, orphans } = await this.survey(histories);
     const { key } = histories;
     this.job.tally.equal += pairs.length;
     if (this.reported.has(key)) return;
+    // The orphans are reported once for the bucket.
+    const unmarked = foreign.filter((each) => !orphans.includes(each));
     const lists: (readonly [readonly ListedVersion[], string])[] = [
-      [foreign, "is only in Cairn, and no import wrote it, so this key stays as it is"],
+      [unmarked, "is only in Cairn, and no import wrote it, so this key stays as it is"],
       [holes, "is missing, and cannot be put before the later versions that Cairn has"],
       [this.job.isDryRun ? [] : writes, "is only in the source"],
       [this.job.isDryRun ? [] : removals, "is only in Cairn"],
@@ -156,7 +192,7 @@ export class ObjectImporter {
   }
 
   private pathOf(key: string): string {
-    return `${this.sides.source.bucket}/${key}`;
+    return `${this.sides.source.listing.bucket}/${key}`;
   }
 
   private async listAgain(key: string): Promise<KeyHistories> {
@@ -165,7 +201,8 @@ export class ObjectImporter {
   }
 
   private objectOf(side: "source" | "target", { key, id }: ListedVersion): RemoteObject {
-    const versionId = this.sides[side]?.hasVersions ? id : undefined;
+    const listing = side === "source" ? this.sides.source.listing : this.sides.target;
+    const versionId = listing?.hasVersions ? id : undefined;
     return { client: this.job[side], path: this.pathOf(key), versionId };
   }
 
@@ -176,18 +213,33 @@ export class ObjectImporter {
     return new Map(await Array.fromAsync(mapInOrder(objects, PARALLEL_HEAD_COUNT, read)));
   }
 
-  private planOf({ key, source, target }: KeyHistories, heads: Heads): HistoryPlan {
-    const owner = `${hashOf(this.sides.origin, key)}-`;
-    const originals = source.map((each): Original => {
-      // The version "null" can be written again, so its time is part of its identity.
-      const identity = each.id === "null" ? [each.etag, each.modifiedMs] : each.id;
-      return { ...each, mark: owner + hashOf(identity) };
-    });
-    const presents = target.map((each): Present => {
-      const mark = String(heads.get(each.id)?.[IMPORT_HEADER]);
-      return { ...each, mark: mark.startsWith(owner) ? mark : null };
-    });
-    return planHistory(originals, presents);
+  private async planOf({ source, target }: KeyHistories, heads: Heads): Promise<KeyPlan> {
+    const originals = source.map((each): Original => ({ ...each, mark: versionHash(each) }));
+    const markOf = ({ id }: ListedVersion) => parseMark(heads.get(id)?.[IMPORT_HEADER]);
+    const presents: Present[] = [];
+    for (const each of target) {
+      const mark = markOf(each);
+      const isOurs = mark !== null && (await this.follows(source, each, mark));
+      presents.push({ ...each, mark: isOurs ? mark.version : null });
+    }
+    const plan = planHistory(originals, presents);
+    return { ...plan, orphans: plan.foreign.filter((each) => markOf(each) !== null) };
+  }
+
+  /** Whether the source's history, of which `versions` are left, goes on from this copy. */
+  private async follows(
+    versions: readonly ListedVersion[],
+    copy: ListedVersion,
+    mark: ImportMark,
+  ): Promise<boolean> {
+    if (this.job.adopts) return true;
+    const { source } = this.sides;
+    if (!source.listing.hasVersions && versions.some((each) => isRolledBack(each, mark)))
+      return false;
+    return (
+      isFrom(source.origin, source.createdMs, copy, mark) ||
+      isFrom(source.origin, await source.existsSinceMs(), copy, mark)
+    );
   }
 
   /** Writes before it removes, so that a reader never sees an older version in between. */
@@ -216,13 +268,14 @@ export class ObjectImporter {
     const newest = histories.target.at(-1);
     const current = { etag: newest === undefined || newest.isMarker ? null : newest.etag };
     for (const original of plan.writes) {
-      const writing = this.write(original, current);
+      const writing = this.write(original, current, plan.removals.length > 0);
       const isCopied = await tolerate(`${versionText(original)} was not copied`, writing);
       if (!isCopied && original === plan.writes.at(-1) && current.etag !== null)
         this.showsOldVersion = true;
     }
     // Without versioning, the write has replaced the old copy. If it failed, that copy is all there is.
     if (this.sides.target?.hasVersions !== true && plan.writes.length > 0) return;
+    if (plan.removals.length > 0) await this.sides.source.confirm();
     for (const present of plan.removals) {
       const query = versionQuery(this.objectOf("target", present).versionId);
       const headers = present.isMarker ? {} : { "if-match": present.etag };
@@ -233,7 +286,11 @@ export class ObjectImporter {
   }
 
   /** Adds a version on condition that the key's current ETag is still `current.etag`, and updates that. */
-  private async write(original: Original, current: { etag: string | null }): Promise<void> {
+  private async write(
+    original: Original,
+    current: { etag: string | null },
+    replaces: boolean,
+  ): Promise<void> {
     const { target: client, tally } = this.job;
     const path = this.pathOf(original.key);
     const ifMatch = current.etag === null ? null : { "if-match": current.etag };
@@ -242,7 +299,7 @@ export class ObjectImporter {
       await client.headersOf({ method: "DELETE", path, headers: { ...ifMatch } });
       current.etag = null;
     } else {
-      const headers: Record<string, string> = { [IMPORT_HEADER]: original.mark };
+      const headers: Record<string, string> = {};
       const losses: string[] = [];
       const source = { ...this.objectOf("source", original), etag: original.etag };
       const copied = await copyBetweenStores(source, {
@@ -254,7 +311,10 @@ export class ObjectImporter {
         onBytes: (count) => {
           tally.doneBytes += count;
         },
-        beforeWrite: (head) => {
+        beforeWrite: async (head) => {
+          if (replaces) await this.sides.source.confirm();
+          const readMs = Date.parse(head.date ?? "") || original.modifiedMs;
+          headers[IMPORT_HEADER] = markText(this.sides.source.origin, original, readMs);
           if (head[STORAGE_CLASS] === "REDUCED_REDUNDANCY")
             headers[STORAGE_CLASS] = head[STORAGE_CLASS];
           losses.push(...lossesOf(head));
@@ -277,7 +337,7 @@ export class ObjectImporter {
     has: IncomingHttpHeaders,
   ): Promise<void> {
     const [from, to] = [this.objectOf("source", original), this.objectOf("target", present)];
-    const wants = await headOf(from, { "if-match": original.etag });
+    const wants = (await readUnchanged({ ...from, etag: original.etag }, "HEAD")).resume().headers;
     const copied = { from, to, wants, has };
     const put = async (resource: string, body: string): Promise<void> => {
       if (!this.job.isDryRun) await putAttribute(copied, { resource, body });
@@ -305,8 +365,8 @@ export class ObjectImporter {
   }
 }
 
-const headOf = ({ client, path, versionId }: RemoteObject, headers = {}) =>
-  client.headersOf({ method: "HEAD", path, query: versionQuery(versionId), headers });
+const headOf = ({ client, path, versionId }: RemoteObject) =>
+  client.headersOf({ method: "HEAD", path, query: versionQuery(versionId) });
 
 function lossesOf(head: IncomingHttpHeaders): string[] {
   const storageClass = String(head[STORAGE_CLASS] ?? "STANDARD");

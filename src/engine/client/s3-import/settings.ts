@@ -24,6 +24,8 @@ export type BucketSettings = Partial<Record<SettingName, string>>;
 const DROPPED: readonly SettingName[] = ["tagging", "lifecycle", "policy"];
 /** The elements that say nothing about a setting's effect. */
 const IDLE_ELEMENT = /^(@.*|ID|Id|ExpiryUpdatedAt|BucketKeyEnabled)$/;
+/** SeaweedFS answers a sub-resource that it lacks with the bucket's listing. */
+const LISTING = /^\s*(<\?xml[^>]*>\s*)?<ListBucketResult[\s>/]/;
 const OWN_ENCRYPTION = element(
   "ServerSideEncryptionConfiguration",
   element("Rule", element("ApplyServerSideEncryptionByDefault", leaf("SSEAlgorithm", "AES256"))),
@@ -36,7 +38,10 @@ export const readIfAny = (
   request: Pick<S3ClientRequest, "path" | "query">,
 ): Promise<string | null> =>
   withRetries(retry, () => client.bytes({ ...request, method: "GET" })).then(
-    lenientText,
+    (bytes) => {
+      const text = lenientText(bytes);
+      return LISTING.test(text) ? null : text;
+    },
     (error: unknown) => {
       if (error instanceof HttpRefusal && [404, 405, 501].includes(error.answer.status))
         return null;
@@ -44,14 +49,13 @@ export const readIfAny = (
     },
   );
 
+/** `read` gives the document of a sub-resource, or null. */
 export async function readSettings(
-  job: ImportJob,
-  client: S3Client,
-  path: string,
+  read: (name: SettingName) => Promise<string | null>,
 ): Promise<BucketSettings> {
   const settings: BucketSettings = {};
   for (const name of SETTING_NAMES) {
-    const text = await readIfAny(job, client, { path, query: { [name]: "" } });
+    const text = await read(name);
     if (text !== null && meaningOf(name, text) !== null) settings[name] = text;
   }
   return settings;
