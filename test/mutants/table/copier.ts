@@ -122,8 +122,14 @@ export const copierMutants: readonly Mutant[] = [
     "false",
   ]),
   destroying("replaces-unconfirmed", MODEL, ["if («replaces») await this.sides", "false"]),
-  destroying("follows-refilled-minio", "partly filled", ["hasFixedDate: «isMinio»", "false"]),
-  destroying("follows-other-account", "another account", ["hashOf(url, «account», key)", '""']),
+  destroying("follows-refilled-minio", "nothing is deleted for", [
+    "hasFixedDate: «isMinio»",
+    "false",
+  ]),
+  destroying("follows-other-account", "nothing is deleted for", [
+    "hashOf(url, «account», key)",
+    '""',
+  ]),
   destroying("follows-restore", "a restore has", ["isRolledBack(each, mark)", "false"]),
   destroying("keeps-unread-allows", "a denied setting", ["denialsOf(kept)", "kept"]),
   destroying("ignores-unread-block", "a denied setting", [

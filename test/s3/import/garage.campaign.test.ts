@@ -5,8 +5,14 @@ import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder
 import { eventually } from "../../cluster/eventually.ts";
 import { UpBench } from "../../node/up-bench.ts";
 import { clientOf, MIB, ODD_KEY, objectsOf, putInParts, startS3 } from "./stores.ts";
+import { expectUntidyImport } from "./untidy.ts";
 
 const [ACCESS_KEY, SECRET_KEY] = [`GK${"1".repeat(24)}`, "2".repeat(64)];
+const env = {
+  AWS_ACCESS_KEY_ID: ACCESS_KEY,
+  AWS_SECRET_ACCESS_KEY: SECRET_KEY,
+  AWS_REGION: "garage",
+};
 
 async function startGarage(folder: string) {
   const [rpcPort, s3Port] = await findFreePorts(2);
@@ -46,11 +52,6 @@ test.skipIf(!Bun.which("garage"))(
     const { ready } = await bench.up("--nodes", "1", "--no-merge");
     const old = clientOf(garage.endpoint, ACCESS_KEY, SECRET_KEY, "garage");
     const own = clientOf(ready.nodes[0]!.s3, ready.s3.accessKey, ready.s3.secretKey);
-    const env = {
-      AWS_ACCESS_KEY_ID: ACCESS_KEY,
-      AWS_SECRET_ACCESS_KEY: SECRET_KEY,
-      AWS_REGION: "garage",
-    };
     const s3 = async (...words: string[]): Promise<string> => {
       const { status, stdout, stderr } = await startS3(bench, env, ...words);
       expect(status, stdout + stderr).toBe(0);
@@ -89,4 +90,14 @@ test.skipIf(!Bun.which("garage"))(
     expect(await objectsOf(old, "back")).toEqual(await objectsOf(own, "docs"));
   },
   120_000,
+);
+
+test.skipIf(!Bun.which("garage"))(
+  "a Garage with untidy data is imported without a difference (needs garage)",
+  async () => {
+    await using bench = await UpBench.open();
+    await using garage = await startGarage(bench.folder);
+    await expectUntidyImport(bench, { endpoint: garage.endpoint, env, hasVersions: false });
+  },
+  300_000,
 );

@@ -174,8 +174,11 @@ export class ObjectImporter {
 
   /** Reports how a key differs. In a dry run, what an import would mend is no difference. */
   async compare(histories: KeyHistories): Promise<void> {
-    const { pairs, writes, removals, holes, foreign, orphans } = await this.survey(histories);
     const { key } = histories;
+    let plan = await this.survey(histories);
+    // A long listing may skip a key that a listing of its own shows.
+    if (plan.removals.length > 0) plan = await this.survey(await this.listAgain(key));
+    const { pairs, writes, removals, holes, foreign, orphans } = plan;
     this.job.tally.equal += pairs.length;
     if (this.reported.has(key)) return;
     // The orphans are reported once for the bucket.
