@@ -70,7 +70,10 @@ export const copierMutants: readonly Mutant[] = [
     "again.join() !== md5s.join()",
     "false",
   ]),
-  checkBug("resumes-other-object", "not with another object", ["isPinned || !etag", "true"]),
+  checkBug("resumes-other-object", "not with another object", [
+    "versionId !== undefined || !etag",
+    "true",
+  ]),
   storeBug("denial-means-other-bucket", "two buckets differ", [
     "error.answer.status === 403 ? null : false",
     "false",

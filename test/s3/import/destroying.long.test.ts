@@ -1,6 +1,7 @@
 /** What `s3 import` may delete and replace, with the real importer between two stores in memory. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
+import { readUnchanged } from "../../../src/engine/client/copier/source-object.ts";
 import { BucketImporter } from "../../../src/engine/client/s3-import/bucket.ts";
 import { attempt, type ImportJob } from "../../../src/engine/client/s3-import/job.ts";
 import { originsOf } from "../../../src/engine/client/s3-import/source.ts";
@@ -200,4 +201,18 @@ test("a denied setting is one difference, and neither stops the bucket nor expos
   source.denied = new Set(["publicAccessBlock"]);
   expect(await stores.import()).toHaveLength(2);
   expect(target.settings.get("policy")).toBe(policyOf("Deny"));
+});
+
+test('the version "null" is read beneath a newer one, unless it has changed', async () => {
+  const { source: client } = new Stores();
+  client.isSeaweed = true;
+  client.write("k", "early");
+  client.settings.set("versioning", VERSIONING);
+  client.write("k", "late");
+  const read = (body: string) => {
+    const etag = `"${Bun.MD5.hash(body, "hex")}"`;
+    return readUnchanged({ client, path: `${BUCKET}/k`, versionId: "null", etag }, {});
+  };
+  expect((await read("early")).headers["content-length"]).toBe("5");
+  await expect(read("earlier")).rejects.toThrow("it has changed");
 });

@@ -18,10 +18,10 @@ import {
   LOCK_MODE,
   LOCK_UNTIL,
   type RemoteObject,
-  readUnchanged,
 } from "../copier/remote-copy.ts";
 import { ENCRYPTION, storedHeadersOf } from "../copier/server-copy.ts";
 import { compareNames } from "../copier/side.ts";
+import { readUnchanged } from "../copier/source-object.ts";
 import { unlessRefused } from "../other-store.ts";
 import { HttpRefusal, isTransient, withRetries } from "../retry.ts";
 import { versionQuery } from "../s3.ts";
@@ -340,7 +340,9 @@ export class ObjectImporter {
     has: IncomingHttpHeaders,
   ): Promise<void> {
     const [from, to] = [this.objectOf("source", original), this.objectOf("target", present)];
-    const wants = (await readUnchanged({ ...from, etag: original.etag }, "HEAD")).resume().headers;
+    const wants = (
+      await readUnchanged({ ...from, etag: original.etag }, { method: "HEAD" })
+    ).resume().headers;
     const copied = { from, to, wants, has };
     const put = async (resource: string, body: string): Promise<void> => {
       if (!this.job.isDryRun) await putAttribute(copied, { resource, body });

@@ -70,7 +70,7 @@ export class SourceBucket {
   private async isUnchanged(): Promise<boolean> {
     const { client, bucket, retry } = this.listing;
     if (this.origin.created !== null) {
-      const { dates } = await withRetries(retry ?? { waitMs: 0 }, () => listBuckets(client));
+      const { dates } = await withRetries(retry, () => listBuckets(client));
       return dates.get(bucket) === this.origin.created;
     }
     const oldest = await this.oldest;
