@@ -43,7 +43,7 @@ import { command, InnerCluster, quiet, TIMEOUT_MS } from "./model-cluster.ts";
 
 const ROUNDS = 4;
 const SEEDS_AT_ONCE = 8;
-/** The steps that a campaign reports. */
+/** The steps that an experiment reports. */
 const COUNTED = [
   "backup",
   "restore",

@@ -1,5 +1,5 @@
 /**
- * A few seeds of the backups' model test. `npm run campaign -- backup-model` runs 200. Seeds 2 and 10
+ * A few seeds of the backups' model test. `npm run experiment -- backup-model` runs 200. Seeds 2 and 10
  * fail if a chunk is reused without evidence, and seed 5 if a volume's descent is not proved. After a
  * change to what the seeds draw, choose such seeds again.
  */

@@ -1,5 +1,5 @@
 /**
- * The campaign `rehearsals`: draws plans, rehearses each, and then does it on real nodes. The nodes start
+ * The experiment `rehearsals`: draws plans, rehearses each, and then does it on real nodes. The nodes start
  * from settings, each has two data disks, and a witness cosigns their log.
  */
 import { mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
@@ -240,7 +240,7 @@ async function comparePlan(seed: number): Promise<{ outcome: string; isRealOk: b
   return { outcome, isRealOk: real === null };
 }
 
-export async function plansCampaign(count: number, firstSeed: number) {
+export async function plansExperiment(count: number, firstSeed: number) {
   const ends = [];
   for (let seed = firstSeed; seed < firstSeed + count; seed++)
     ends.push({ seed, ...(await comparePlan(seed)) });

@@ -1,4 +1,4 @@
-/** What the campaign `compare` makes of its rounds. */
+/** What the experiment `compare` makes of its rounds. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

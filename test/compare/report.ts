@@ -1,4 +1,4 @@
-/** Writes the result of the campaign `compare`: a table in docs/performance.md, a chart, and the README's rows. */
+/** Writes the result of the experiment `compare`: a table in docs/performance.md, a chart, and the README's rows. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { median } from "../../src/cmd/bench/statistics.ts";

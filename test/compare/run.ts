@@ -1,6 +1,6 @@
 /**
- * The campaign `compare`: the main loads of each service against Cairn and another product, in
- * alternating rounds. It takes its rounds from the campaigns of the services.
+ * The experiment `compare`: the main loads of each service against Cairn and another product, in
+ * alternating rounds. It takes its rounds from the experiments of the services.
  */
 import { runBesideEtcd } from "../kv/etcd/speed-run.ts";
 import { runS3Speed } from "../s3/speed-run.ts";

@@ -1,4 +1,4 @@
-/** Ten of the campaign's bit flips (`npm run campaign -- flips`), on the compiled binary. */
+/** Ten of the experiment's bit flips (`npm run experiment -- flips`), on the compiled binary. */
 import { expect, test } from "bun:test";
 import { COMPILED } from "../node/up-bench.ts";
 import { type FlipResult, planFlips, runFlips } from "./flip-run.ts";

@@ -1,4 +1,4 @@
-/** Six kills of the campaign `merge-kill`, which holds many: two steps and a node at a call, a whole cluster, the loop, a random time. */
+/** Six kills of the experiment `merge-kill`, which holds many: two steps and a node at a call, a whole cluster, the loop, a random time. */
 import { expect, test } from "bun:test";
 import { COMPILED } from "../node/up-bench.ts";
 import { type KillPoint, KillRun } from "./kill-run.ts";

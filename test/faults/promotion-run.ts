@@ -194,7 +194,7 @@ export class PromotionRun implements AsyncDisposable {
   }
 }
 
-/** The campaign: the drills in turn, then an automatic failover. Returns a summary, or throws. */
+/** The experiment: the drills in turn, then an automatic failover. Returns a summary, or throws. */
 export async function runPromotions(
   binary: string,
   count: number,

@@ -1,4 +1,4 @@
-/** One of each drill of the campaign `promotion-kill`. */
+/** One of each drill of the experiment `promotion-kill`. */
 import { expect, test } from "bun:test";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";

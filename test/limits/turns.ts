@@ -11,7 +11,7 @@ import { COMPILED } from "../node/up-bench.ts";
 
 /**
  * A leader that is busy for longer may renew its lease too late, which costs an election. The length of
- * a turn depends on the machine, so only the campaign `turns` asks for the far lower figure of the design.
+ * a turn depends on the machine, so only the experiment `turns` asks for the far lower figure of the design.
  */
 const TURN_MS_MAX = Number(
   process.env["TURN_MS_MAX"] ?? (PAXOS_TIMING.leaseMs - PAXOS_TIMING.renewMs) / 2,

@@ -1,5 +1,5 @@
 /**
- * The campaign `arm64`: a linux-arm64 node runs under QEMU's user mode on a directory that this
+ * The experiment `arm64`: a linux-arm64 node runs under QEMU's user mode on a directory that this
  * machine's binary made. It serves keys, an object, a volume and the log, and this machine's binary
  * then reads everything back.
  */

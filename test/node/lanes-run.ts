@@ -1,5 +1,5 @@
 /**
- * The campaign `lanes`: the CPU time of S3, KV and volume requests, and the main threads' share of it,
+ * The experiment `lanes`: the CPU time of S3, KV and volume requests, and the main threads' share of it,
  * for this build and other binaries. All their clusters keep running and take turns in short rounds, so
  * that the machine's drift affects them alike. Linux only; needs fio.
  */

@@ -1,5 +1,5 @@
 /**
- * Planned restarts while clients of another node keep working, for the test and for the campaigns
+ * Planned restarts while clients of another node keep working, for the test and for the experiments
  * `leader-restart` and `upgrade`.
  */
 

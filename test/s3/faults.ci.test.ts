@@ -1,6 +1,6 @@
 /**
  * Three real nodes under racing and aborted PUTs, `kill -9`, flipped bits and a lost chunk folder.
- * The test of full load runs only in the campaign `s3-load`, which sets S3_LOAD_SECONDS: on a
+ * The test of full load runs only in the experiment `s3-load`, which sets S3_LOAD_SECONDS: on a
  * starved machine an election proves nothing.
  */
 

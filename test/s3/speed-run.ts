@@ -1,5 +1,5 @@
 /**
- * The campaign `s3-speed`: PUTs and GETs against this build, another binary and MinIO, in alternating
+ * The experiment `s3-speed`: PUTs and GETs against this build, another binary and MinIO, in alternating
  * rounds. Flushes are those of the whole disk under TMPDIR, so nothing else should use it. It needs
  * Linux and fio.
  */

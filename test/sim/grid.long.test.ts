@@ -1,6 +1,6 @@
 /**
  * A small version of the merge's crash grid: a sample of its boundaries in both scopes, the same
- * however many processes share the work. All cells run in the campaign `merge-grid`.
+ * however many processes share the work. All cells run in the experiment `merge-grid`.
  */
 import { expect, test } from "bun:test";
 import { join } from "node:path";

@@ -1,5 +1,5 @@
 /**
- * Sessions that travel in time, for the tests and for the campaigns `repl-travel` and `repl-undo`:
+ * Sessions that travel in time, for the tests and for the experiments `repl-travel` and `repl-undo`:
  * random sessions that compare checkpoints with a plain replay, and the cost of `undo`.
  */
 import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
@@ -148,7 +148,7 @@ function measureUndo(kind: Kind, count: number): { line: string; share: number }
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
 
-export function undoCampaign(counts: readonly number[]): Outcome {
+export function undoExperiment(counts: readonly number[]): Outcome {
   const rows = KINDS.flatMap((kind) => counts.map((count) => measureUndo(kind, count)));
   return {
     isOk: rows.every(({ share }) => share <= SHARE_MAX),
@@ -156,7 +156,7 @@ export function undoCampaign(counts: readonly number[]): Outcome {
   };
 }
 
-export function travelCampaign(count: number): Outcome {
+export function travelExperiment(count: number): Outcome {
   const differences = KINDS.flatMap((kind) =>
     Array.from({ length: count }, (_, at) => compareTravel(kind, at + 1, 100) ?? []).flat(),
   );

@@ -1,4 +1,4 @@
-/** A sample of the long trimming run in virtual time; the campaign `sync-trim` runs an hour of it, and ten minutes of real processes. */
+/** A sample of the long trimming run in virtual time; the experiment `sync-trim` runs an hour of it, and ten minutes of real processes. */
 import { expect, test } from "bun:test";
 import { onlyComputes } from "../only-computes.ts";
 import { runTrimLong } from "./trim-long.ts";

@@ -1,5 +1,5 @@
 /**
- * The campaign `volume-attach`: ext4 on `cairn volume attach` is written all the time, while each node is
+ * The experiment `volume-attach`: ext4 on `cairn volume attach` is written all the time, while each node is
  * restarted, then killed, then paused, and then all are away. It needs root, nbdfuse and a loop device.
  */
 import { randomBytes } from "node:crypto";

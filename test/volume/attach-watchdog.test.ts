@@ -1,4 +1,4 @@
-/** When `volume attach` gives up its device. The campaign `volume-units` shows it under systemd. */
+/** When `volume attach` gives up its device. The experiment `volume-units` shows it under systemd. */
 import { expect, test } from "bun:test";
 import { type DeviceHealth, Watchdog } from "../../src/engine/client/attach/watchdog.ts";
 

@@ -1,4 +1,4 @@
-/** The campaigns `volume-scatter` and `volume-idle`: what a large volume costs, and many idle ones. */
+/** The experiments `volume-scatter` and `volume-idle`: what a large volume costs, and many idle ones. */
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { nextBelow, prng } from "../../src/engine/base/prng.ts";

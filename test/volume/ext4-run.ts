@@ -1,6 +1,6 @@
 /**
  * An ext4 file system on a volume, through nbdfuse and a loop device, while a mirror is killed.
- * It needs root, FUSE and a free loop device, so it is a campaign and not a test.
+ * It needs root, FUSE and a free loop device, so it is an experiment and not a test.
  */
 
 import { createHash, randomBytes } from "node:crypto";

@@ -1,5 +1,5 @@
 /**
- * The campaign `volume-kernel`: Linux's own nbd driver and ext4, in a guest under qemu, keep writing
+ * The experiment `volume-kernel`: Linux's own nbd driver and ext4, in a guest under qemu, keep writing
  * through one node while the other two restart in turn. The driver never reconnects.
  */
 

@@ -1,4 +1,4 @@
-/** The campaigns `volume-kill` and `volume-failover`: the faults of `failover.drill.test.ts`, many times over on one volume. */
+/** The experiments `volume-kill` and `volume-failover`: the faults of `failover.drill.test.ts`, many times over on one volume. */
 import { ANSWER_MODES } from "../../src/engine/volume/map.ts";
 import { BlockLoad } from "./block-load.ts";
 import { loseAll, loseMirror, loseOwner } from "./node-faults.ts";

@@ -1,5 +1,5 @@
 /**
- * Kills and pauses of real nodes under a client's load, for the tests and for the campaign.
+ * Kills and pauses of real nodes under a client's load, for the tests and for the experiment.
  * Each returns what it saw, and the caller judges it.
  */
 import type { BlockLoad } from "./block-load.ts";

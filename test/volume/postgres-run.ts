@@ -1,4 +1,4 @@
-/** The campaign `volume-postgres`: PostgreSQL commits rows while the owner is stopped, killed and paused. */
+/** The experiment `volume-postgres`: PostgreSQL commits rows while the owner is stopped, killed and paused. */
 import { Database } from "./database.ts";
 import { MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";

@@ -1,4 +1,4 @@
-/** The campaigns for snapshots on real nodes: ext4 in a snapshot, and what snapshots cost writers. */
+/** The experiments for snapshots on real nodes: ext4 in a snapshot, and what snapshots cost writers. */
 import { randomBytes } from "node:crypto";
 import { open, readFile } from "node:fs/promises";
 import { join } from "node:path";

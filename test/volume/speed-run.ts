@@ -1,5 +1,5 @@
 /**
- * The campaign `volume-speed`: fio against this build in an answer mode, against another binary in
+ * The experiment `volume-speed`: fio against this build in an answer mode, against another binary in
  * the mode `window`, and against qemu's quorum over three files. Linux only.
  */
 import { readFileSync } from "node:fs";

@@ -1,5 +1,5 @@
 /**
- * The campaign `volume-units`: the units of `volume attach --units` under real systemd, with services
+ * The experiment `volume-units`: the units of `volume attach --units` under real systemd, with services
  * that write all the time. The volume `far` is on the host's cluster, and `own` on the guest's own node.
  */
 import { doesNotMatch, match } from "node:assert/strict";

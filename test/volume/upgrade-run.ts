@@ -1,5 +1,5 @@
 /**
- * The campaign `volume-upgrade`: volumes that an earlier release wrote, while the nodes are upgraded
+ * The experiment `volume-upgrade`: volumes that an earlier release wrote, while the nodes are upgraded
  * one at a time. At each stage every node serves them whole, under an old owner and under a new one.
  */
 import { readFileSync } from "node:fs";

@@ -1,5 +1,5 @@
 /**
- * The campaign `etcd-differential`: the same seeded requests go to a fresh etcd and to three fresh nodes, and every
+ * The experiment `etcd-differential`: the same seeded requests go to a fresh etcd and to three fresh nodes, and every
  * answer and watch event must be equal. With REWRITE=1 it also records etcd's answers for `differential.test.ts`.
  */
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** One round of the campaign `etcd-history`. */
+/** One round of the experiment `etcd-history`. */
 import { expect, test } from "bun:test";
 import { runHistory } from "./history-run.ts";
 

@@ -1,5 +1,5 @@
 /**
- * The campaign `etcd-kubernetes`: kube-apiserver moves its objects from etcd to three nodes, and goes on working when the
+ * The experiment `etcd-kubernetes`: kube-apiserver moves its objects from etcd to three nodes, and goes on working when the
  * leader is killed. A client creates, updates, lists in pages, watches and deletes ConfigMaps before and after.
  */
 import { generateKeyPairSync, randomBytes } from "node:crypto";

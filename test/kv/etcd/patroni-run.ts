@@ -1,5 +1,5 @@
 /**
- * The campaign `etcd-patroni`: Patroni keeps its lock on three nodes, for a PostgreSQL primary and a replica. The primary
+ * The experiment `etcd-patroni`: Patroni keeps its lock on three nodes, for a PostgreSQL primary and a replica. The primary
  * must outlast the death of Cairn's leader. Then it is killed with its Patroni, and the replica must take over.
  * `patroni` and PostgreSQL's programs must be on the path. Root runs them as `postgres`.
  */

@@ -1,4 +1,4 @@
-/** Members of etcd on loopback, for the campaigns that compare with it or move from it. */
+/** Members of etcd on loopback, for the experiments that compare with it or move from it. */
 import { join } from "node:path";
 import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../../cluster/eventually.ts";

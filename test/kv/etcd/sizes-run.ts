@@ -1,4 +1,4 @@
-/** The campaigns `etcd-sizes` and `etcd-lists`: large requests from etcd's Go client. */
+/** The experiments `etcd-sizes` and `etcd-lists`: large requests from etcd's Go client. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { median } from "../../../src/cmd/bench/statistics.ts";

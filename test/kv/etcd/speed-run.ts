@@ -1,4 +1,4 @@
-/** The campaigns `etcd-speed` and `kv-earlier`. The sides take turns, each on a fresh cluster, and `kvpeer` loads them all. */
+/** The experiments `etcd-speed` and `kv-earlier`. The sides take turns, each on a fresh cluster, and `kvpeer` loads them all. */
 import { median } from "../../../src/cmd/bench/statistics.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { DefaultCluster } from "../../compare/default-cluster.ts";

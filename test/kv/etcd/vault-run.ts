@@ -1,4 +1,4 @@
-/** The campaign `etcd-vault`: Vault is started again on three nodes that have many of its leases, and restores them all. */
+/** The experiment `etcd-vault`: Vault is started again on three nodes that have many of its leases, and restores them all. */
 import { join } from "node:path";
 import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";

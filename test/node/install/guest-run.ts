@@ -1,5 +1,5 @@
 /**
- * The campaign `node-install`: `cairn node install` under real systemd, in a Debian guest. The two
+ * The experiment `node-install`: `cairn node install` under real systemd, in a Debian guest. The two
  * other nodes of its cluster run outside, in a network namespace that the guest is plugged into.
  */
 import { deepEqual, equal, match, notEqual } from "node:assert/strict";

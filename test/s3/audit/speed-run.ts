@@ -1,4 +1,4 @@
-/** The campaign `audit-speed`: what an audited bucket costs its writers, and how long proofs and audits take. */
+/** The experiment `audit-speed`: what an audited bucket costs its writers, and how long proofs and audits take. */
 import { median } from "../../../src/cmd/bench/statistics.ts";
 import { fetchProof } from "../../../src/cmd/s3/audit/proof.ts";
 import { S3Client } from "../../../src/engine/client/s3.ts";

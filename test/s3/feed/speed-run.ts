@@ -1,4 +1,4 @@
-/** The campaign `feed-speed`: how soon a webhook has its event, and what a subscriber costs the writers. */
+/** The experiment `feed-speed`: how soon a webhook has its event, and what a subscriber costs the writers. */
 import { median } from "../../../src/cmd/bench/statistics.ts";
 import { S3Client } from "../../../src/engine/client/s3.ts";
 import { eventually } from "../../cluster/eventually.ts";

@@ -1,4 +1,4 @@
-/** The campaigns that run in a lab. They need root, a C compiler, Go, iproute2 and openssl. */
+/** The experiments that run in a lab. They need root, a C compiler, Go, iproute2 and openssl. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -9,7 +9,7 @@ import { must } from "./lab.ts";
 import { type LabOptions, runInLab } from "./run-in-lab.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
-type Campaign = {
+type Experiment = {
   name: string;
   description: string;
   run(words: readonly string[]): Promise<Outcome>;
@@ -48,9 +48,9 @@ async function runBesideEtcd(names: readonly string[]): Promise<string[]> {
   return ["measured"];
 }
 
-export function labCampaigns(
+export function labExperiments(
   outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
-): Campaign[] {
+): Experiment[] {
   const bounds = Object.keys(BOUNDS);
   return [
     {

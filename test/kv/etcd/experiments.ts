@@ -1,4 +1,4 @@
-/** The campaigns of the etcd API, for `scripts/campaign.ts`. */
+/** The experiments of the etcd API, for `scripts/experiment.ts`. */
 import { dirname, join } from "node:path";
 import { BINARY, emptyFolder } from "../../cli/run-cairn.ts";
 import { runDifferential } from "./differential-run.ts";
@@ -11,7 +11,7 @@ import { runBesideEarlier, runBesideEtcd } from "./speed-run.ts";
 import { runVault } from "./vault-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
-type Campaign = {
+type Experiment = {
   name: string;
   description: string;
   run(words: readonly string[]): Promise<Outcome>;
@@ -26,10 +26,10 @@ async function runRecipes(): Promise<Outcome> {
 }
 
 /** `besideEtcd` builds the program that loads both stores, with etcd beside it. */
-export const etcdCampaigns = (
+export const etcdExperiments = (
   outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
   besideEtcd: (run: (peer: string) => Promise<Outcome>) => Promise<Outcome>,
-): Campaign[] => [
+): Experiment[] => [
   {
     name: "etcd-kubernetes",
     description:

@@ -1,4 +1,4 @@
-/** The campaign of bit flips (`flip-run.ts`): several clusters at once, and a tally of the outcomes. */
+/** The experiment of bit flips (`flip-run.ts`): several clusters at once, and a tally of the outcomes. */
 
 import { type FlipResult, planFlips, runFlips } from "./flip-run.ts";
 import { runMirrorFlips } from "./mirror-flips.ts";
@@ -16,7 +16,7 @@ function withOwnPorts(binary: string, lane: number): string[] {
   return ["env", `CAIRN_PORTS=${first}-${first + LANE_PORTS - 1}`, binary];
 }
 
-export async function flipCampaign(
+export async function flipExperiment(
   binary: string,
   { count, seed, part }: { count: number; seed: number; part: string | undefined },
 ): Promise<{ isOk: boolean; says: string[] }> {

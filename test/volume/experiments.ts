@@ -1,4 +1,4 @@
-/** The campaigns that run volumes on real nodes, for `scripts/campaign.ts`. */
+/** The experiments that run volumes on real nodes, for `scripts/experiment.ts`. */
 import { runAttach } from "./attach-run.ts";
 import { runIdle, runScatter } from "./cost-run.ts";
 import { runExt4 } from "./ext4-run.ts";
@@ -11,7 +11,7 @@ import { runUnits } from "./units-run.ts";
 import { runVolumeUpgrade } from "./upgrade-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
-type Campaign = {
+type Experiment = {
   name: string;
   description: string;
   run(words: readonly string[]): Promise<Outcome>;
@@ -19,9 +19,9 @@ type Campaign = {
 
 const print = (row: object): void => void process.stdout.write(`${JSON.stringify(row)}\n`);
 
-export const volumeCampaigns = (
+export const volumeExperiments = (
   outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
-): Campaign[] => [
+): Experiment[] => [
   {
     name: "volume-kill",
     description:

@@ -1,26 +1,27 @@
 /**
- * `npm run campaign -- list | NAME`: runs that are too long for CI: all seeds, the full crash grid, many
+ * `npm run experiment -- list | NAME`: runs that are too long for CI: all seeds, the full crash grid, many
  * real kills, the benchmarks. Prints the result with its date, commit and machine, and exits with 8 if the run failed.
  * Only `compare` writes files. Other figures are copied into docs/design/measurements.md.
  */
 
+import { randomInt } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
 import { PROCESS_LAYOUTS, type ProcessLayout } from "../src/engine/node/log/layout.ts";
-import { backupCampaigns } from "../test/backup/campaigns.ts";
-import { plansCampaign } from "../test/capture/plans-run.ts";
+import { backupExperiments } from "../test/backup/experiments.ts";
+import { plansExperiment } from "../test/capture/plans-run.ts";
 import { writeReport } from "../test/compare/report.ts";
 import { runCompare } from "../test/compare/run.ts";
-import { flipCampaign } from "../test/faults/flip-campaign.ts";
+import { flipExperiment } from "../test/faults/flip-experiment.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
 import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
-import { etcdCampaigns } from "../test/kv/etcd/campaigns.ts";
-import { labCampaigns } from "../test/lab/campaigns.ts";
+import { etcdExperiments } from "../test/kv/etcd/experiments.ts";
+import { labExperiments } from "../test/lab/experiments.ts";
 import { runArm64 } from "../test/node/arm64-run.ts";
 import { runInstall } from "../test/node/install/guest-run.ts";
 import { runLanes } from "../test/node/lanes-run.ts";
@@ -29,12 +30,15 @@ import { auditSpeed } from "../test/s3/audit/speed-run.ts";
 import { feedSpeed } from "../test/s3/feed/speed-run.ts";
 import { runScale } from "../test/s3/scale-run.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
-import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
+import { SAMPLES } from "../test/sim/samples.ts";
+import { travelExperiment, undoExperiment } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
-import { volumeCampaigns } from "../test/volume/campaigns.ts";
+import { volumeExperiments } from "../test/volume/experiments.ts";
 
 const BINARY = "dist/cairn";
 const SEEDS = 2_000;
+/** `new-seeds` runs this many times the seeds of a landing, from a random one in this range on. */
+const NEW_SEEDS = { factor: 10, from: 1_000_000, to: 1_000_000_000 };
 const SYNC_SEEDS = 10_000;
 const SYNC_KILLS = 40;
 const TRIM_MINUTES = 10;
@@ -60,7 +64,7 @@ const MERGE_LOAD = {
 };
 const KILLS = 100;
 const FLIPS = 200;
-/** Another seed is another campaign: it draws other points. */
+/** Another seed is another experiment: it draws other points. */
 const KILL_SEED = 2_026;
 
 type Outcome = {
@@ -68,14 +72,14 @@ type Outcome = {
   /** Lines of the result. */
   readonly says: readonly string[];
 };
-type Campaign = {
+type Experiment = {
   readonly name: string;
   readonly description: string;
   run(words: readonly string[]): Promise<Outcome>;
 };
 type Row = Readonly<Record<string, unknown>>;
 
-const campaigns: readonly Campaign[] = [
+const experiments: readonly Experiment[] = [
   {
     name: "tests",
     description: "the tests that are too slow for CI, with the tools that CI installs",
@@ -94,6 +98,15 @@ const campaigns: readonly Campaign[] = [
       });
       return { isOk: (await child.exited) === 0, says: [] };
     },
+  },
+  {
+    name: "new-seeds",
+    description: `${NEW_SEEDS.factor} times a landing's seeds of every area, from a random seed on (or: new-seeds FACTOR FIRST)`,
+    run: ([factor, first]) =>
+      runNewSeeds(
+        Number(factor ?? NEW_SEEDS.factor),
+        Number(first ?? randomInt(NEW_SEEDS.from, NEW_SEEDS.to)),
+      ),
   },
   {
     name: "merge-seeds",
@@ -222,7 +235,7 @@ const campaigns: readonly Campaign[] = [
     name: "flips",
     description: `${FLIPS} flipped bits in the store, log and journal of a stopped node, and a quarter as many in its mirror (or: flips COUNT SEED PART)`,
     run: ([count, seed, part]) =>
-      flipCampaign(BINARY, {
+      flipExperiment(BINARY, {
         count: Number(count ?? FLIPS),
         seed: Number(seed ?? KILL_SEED),
         part,
@@ -239,9 +252,9 @@ const campaigns: readonly Campaign[] = [
       "what a restart, a return and an idle hour touch with 100,000 and a million objects (or: s3-scale COUNT MINUTES)",
     run: ([count = "1000000", minutes = "60"]) => runScale(Number(count), Number(minutes)),
   },
-  ...volumeCampaigns(outcomeOf),
-  ...backupCampaigns(outcomeOf),
-  ...labCampaigns(outcomeOf),
+  ...volumeExperiments(outcomeOf),
+  ...backupExperiments(outcomeOf),
+  ...labExperiments(outcomeOf),
   {
     name: "arm64",
     description:
@@ -268,19 +281,19 @@ const campaigns: readonly Campaign[] = [
     name: "rehearsals",
     description:
       "30 drawn plans, rehearsed and then done on real nodes (or: rehearsals COUNT [FIRST-SEED])",
-    run: ([count, first]) => plansCampaign(Number(count ?? 30), Number(first ?? 1)),
+    run: ([count, first]) => plansExperiment(Number(count ?? 30), Number(first ?? 1)),
   },
   {
     name: "repl-travel",
     description:
       "100 random sessions of each kind, with checkpoints and without (or: repl-travel COUNT)",
-    run: async ([count]) => travelCampaign(Number(count ?? 100)),
+    run: async ([count]) => travelExperiment(Number(count ?? 100)),
   },
   {
     name: "repl-undo",
     description: "the CPU time of undo after 20, 200 and 2,000 commands (or: repl-undo COUNT…)",
     run: async (counts) =>
-      undoCampaign(counts.length === 0 ? [20, 200, 2_000] : counts.map(Number)),
+      undoExperiment(counts.length === 0 ? [20, 200, 2_000] : counts.map(Number)),
   },
   {
     name: "lanes",
@@ -329,23 +342,25 @@ const campaigns: readonly Campaign[] = [
       "the main loads beside Tessera, etcd, qemu and MinIO; writes the table and chart of docs/performance.md (compare [ROUNDS])",
     run: ([rounds = "3"]) => besideEtcd((etcd) => outcomeOf(compare(etcd, rounds))),
   },
-  ...etcdCampaigns(outcomeOf, besideEtcd),
+  ...etcdExperiments(outcomeOf, besideEtcd),
 ];
 
 const [name = "list", ...words] = process.argv.slice(2);
-const campaign = campaigns.find((each) => each.name === name);
+const experiment = experiments.find((each) => each.name === name);
 if (name === "list")
-  for (const each of campaigns)
+  for (const each of experiments)
     process.stdout.write(`${each.name.padEnd(15)} ${each.description}\n`);
-else if (campaign === undefined) {
-  process.stderr.write(`no campaign is called ${name}: \`npm run campaign -- list\` names them\n`);
+else if (experiment === undefined) {
+  process.stderr.write(
+    `no experiment is called ${name}: \`npm run experiment -- list\` names them\n`,
+  );
   process.exitCode = 2;
 } else if (!existsSync(BINARY)) {
   process.stderr.write(`there is no ${BINARY}: \`npm run build\` makes it\n`);
   process.exitCode = 1;
-} else await perform(campaign);
+} else await perform(experiment);
 
-async function perform({ name: title, run }: Campaign): Promise<void> {
+async function perform({ name: title, run }: Experiment): Promise<void> {
   const startedMs = performance.now();
   const started = new Date();
   const [load] = loadavg();
@@ -382,6 +397,19 @@ async function rowsOf(command: readonly string[], onRow: (row: Row) => void): Pr
     for (const line of lines) if (line.startsWith("{")) onRow(JSON.parse(line) as Row);
   }
   return child.exited;
+}
+
+async function runNewSeeds(factor: number, first: number): Promise<Outcome> {
+  const says: string[] = [];
+  let isOk = true;
+  for (const counts of Object.values(SAMPLES))
+    for (const [area, count] of Object.entries<number>(counts)) {
+      const seeds = `${first}..${first + Math.ceil(factor * count) - 1}`;
+      const outcome = await runSeeds(area, seeds);
+      says.push(...outcome.says.map((line) => `${area} ${seeds}: ${line}`));
+      isOk &&= outcome.isOk;
+    }
+  return { isOk, says };
 }
 
 async function runSeeds(area: string, seeds: string): Promise<Outcome> {

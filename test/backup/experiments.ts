@@ -1,4 +1,4 @@
-/** The campaigns of backups, for `scripts/campaign.ts`. */
+/** The experiments of backups, for `scripts/experiment.ts`. */
 
 import { join } from "node:path";
 import { S3Client } from "../../src/engine/client/s3.ts";
@@ -18,7 +18,7 @@ import { runBackupSpeed } from "./speed-run.ts";
 import { loseAndRestore } from "./whole-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
-type Campaign = {
+type Experiment = {
   name: string;
   description: string;
   run(words: readonly string[]): Promise<Outcome>;
@@ -68,9 +68,9 @@ async function killedBackup(): Promise<string[]> {
   ];
 }
 
-export const backupCampaigns = (
+export const backupExperiments = (
   outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
-): Campaign[] => [
+): Experiment[] => [
   {
     name: "backup-model",
     description:

@@ -1,0 +1,47 @@
+# Every night, runs what is too slow for a landing: the campaign tier, and seeds that no run has tried.
+name: Scheduled
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+concurrency:
+  group: scheduled
+jobs:
+  campaign:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: node:20-bookworm
+      # As in ci.yml. Podman keeps its images in a volume, since one overlay cannot lie on another.
+      options: --privileged --init
+      volumes:
+        - /var/lib/containers
+    steps:
+      - uses: actions/checkout@v4.2.2
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/setup-go@v5.5.0
+        with:
+          go-version: "1.26"
+          cache-dependency-path: test/interop/**/go.sum
+      - uses: mamba-org/setup-micromamba@v2.0.5
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run campaign
+  new-seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4.2.2
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4.4.0
+        with:
+          node-version: 20
+      # A failure prints the command that repeats its seed.
+      - run: npm run experiment -- new-seeds
