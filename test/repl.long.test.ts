@@ -194,6 +194,26 @@ describe("sim run", () => {
     }
   });
 
+  test("other wording is shown, and fails only with --exact", async () => {
+    const folder = await mkdtemp(join(tmpdir(), "cairn-test-"));
+    const file = join(folder, "story.txt");
+    try {
+      await writeFile(file, SCENARIO.replace("b down", "b is now down"));
+      const reworded = await run(["sim", "run", file, "--json"]);
+      expect(reworded.status).toBe(0);
+      expect(JSON.parse(reworded.stdout)).toMatchObject({
+        outcome: "same",
+        differences: [],
+        rewordings: expect.arrayContaining(["  - b is now down: a=1", "  + b down: a=1"]),
+      });
+      expect((await run(["sim", "run", file, "--exact"])).status).toBe(8);
+      expect((await run(["sim", "run", file, "--rewrite"])).stdout).toContain("rewritten");
+      expect(await readFile(file, "utf8")).toBe(SCENARIO);
+    } finally {
+      await rm(folder, { recursive: true });
+    }
+  });
+
   test("seeds: print one reproducible JSON line; a broken invariant exits with 8 and prints the command that repeats it", async () => {
     const words = ["sim", "run", "--area", "toy", "--seeds", "3..7", "--events", "500", "--json"];
     const [first, second] = [await run(words), await run(words)];

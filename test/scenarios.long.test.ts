@@ -1,11 +1,12 @@
 /**
- * Every scenario of `fixtures/scenarios/<area>/`: what the REPL's pipe answers must be what is
- * written. REWRITE=1 writes the answers of now into the files. `cli/` holds transcripts of the binary: another grammar.
+ * Every scenario of `fixtures/scenarios/<area>/`: the REPL's pipe must give the marks and the answers that
+ * are written, in whatever sentences. REWRITE=1 records the steps that differ, and leaves the others as they are.
  */
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { parseScenario } from "../src/engine/sim/scenario/grammar.ts";
+import { OutputComparer } from "../src/engine/sim/scenario/compare.ts";
+import { parseScenario, printScenario } from "../src/engine/sim/scenario/grammar.ts";
 import { checkScript, titleOf } from "../src/engine/sim/scenario/script.ts";
 import { areas } from "../src/repl/areas.ts";
 import { runPipedScript } from "../src/repl/pipe.ts";
@@ -30,18 +31,22 @@ async function throughPipe(text: string): Promise<string> {
 for (const path of stories) {
   const text = readFileSync(join(root, path), "utf8");
   test(`${path}: ${titleOf(text) ?? "a scenario without a title"}`, async () => {
-    const answered = await throughPipe(text);
-    const checked = answered === text ? null : checkScript(path, text, areas);
-    if (checked !== null && isRewriting) writeFileSync(join(root, path), checked.transcript);
-    else expect(checked?.differences.join("\n") ?? "").toBe("");
-    expect(answered).toBe(isRewriting ? (checked?.transcript ?? text) : text);
+    const recorded = parseScenario(text);
+    const answered = parseScenario(await throughPipe(text));
+    expect(answered).toHaveLength(recorded.length);
+    const comparer = new OutputComparer("answers", recorded);
+    const updated = recorded.map((stanza, at) =>
+      comparer.agrees(stanza, answered[at]!.answer) ? stanza : answered[at]!,
+    );
+    if (isRewriting) writeFileSync(join(root, path), printScenario(updated));
+    else expect(printScenario(updated)).toBe(text);
   });
 }
 
-test("`sim run` answers a scenario of each folder as the pipe does", () => {
+test("`sim run` answers a scenario of each folder as the pipe does", async () => {
   for (const [path = ""] of Map.groupBy(stories, (each) => dirname(each)).values()) {
     const text = readFileSync(join(root, path), "utf8");
-    expect(checkScript(path, text, areas)).toMatchObject({ transcript: text, differences: [] });
+    expect(checkScript(path, text, areas).transcript).toBe(await throughPipe(text));
   }
 });
 

@@ -5,6 +5,7 @@ import { checkExample } from "../../scripts/docs/example.ts";
 import { commandsIn, readPages, scenariosIn, wordsOf } from "../../scripts/docs/pages.ts";
 import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
+import { OutputComparer } from "../../src/engine/sim/scenario/compare.ts";
 import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 
 /**
@@ -36,14 +37,19 @@ function refusalOf(line: string): string[] {
   }
 }
 
-function newErrorsOf(path: string, text: string): string[] {
+/** The errors that a scenario now meets, and whether `sim run` would still pass it. */
+function replay(path: string, text: string): { newErrors: string[]; isAlike: boolean } {
   const codeOf = (line: string) => /^error\[\w+\]/.exec(line)?.[0];
   const now = parseScenario(checkExample(path, text).transcript);
-  return parseScenario(text).flatMap(({ answer, lineNumber }, at) =>
+  const recorded = parseScenario(text);
+  const newErrors = recorded.flatMap(({ answer, lineNumber }, at) =>
     now[at]!.answer.filter(
       (line) => codeOf(line) !== undefined && !answer.map(codeOf).includes(codeOf(line)),
     ).map((line) => `${path}:${lineNumber}: ${line}`),
   );
+  const comparer = new OutputComparer("values", recorded);
+  const isAlike = recorded.every((stanza, at) => comparer.agrees(stanza, now[at]!.answer));
+  return { newErrors, isAlike };
 }
 
 export function checkVerbs(tree: string): string[] {
@@ -55,13 +61,12 @@ export function checkVerbs(tree: string): string[] {
       .filter((path) => !path.includes("/cli/"))
       .map((path) => [path, readScenario(tree, path)] as const),
   ];
-  const faults = [
-    ...commands.flatMap(refusalOf),
-    ...scenarios.flatMap((each) => newErrorsOf(...each)),
-  ];
+  const replays = scenarios.map((each) => replay(...each));
+  const faults = [...commands.flatMap(refusalOf), ...replays.flatMap(({ newErrors }) => newErrors)];
   if (faults.length > 0) throw new Error(faults.join("\n"));
   return [
     `${commands.length} commands parse, and ${scenarios.length} scenarios meet no new error`,
+    `${replays.filter(({ isAlike }) => isAlike).length} scenarios answer alike, apart from wording`,
     ...CHANGED_OUTCOMES.map(({ path, was, is }) => `${path} waited for ${is} in place of ${was}`),
   ];
 }

@@ -60,7 +60,7 @@ describe.each(WORLDS)("world $name", ({ name, start, first, effect, long }) => {
 
     expect(session.say("save s.txt")).toEqual(["saved s.txt: 6 commands"]);
     const text = session.files.get("s.txt") ?? "";
-    expect(checkScript("s.txt", text, areas)).toEqual({ transcript: text, differences: [] });
+    expect(checkScript("s.txt", text, areas)).toMatchObject({ transcript: text, differences: [] });
     expect(["world off; load s.txt", "undo", "goto 3"].map(after)).toEqual([6, 5, 3]);
   });
 
@@ -160,6 +160,12 @@ describe("files", () => {
     ]);
     expect(session.interrupt("load long.txt", 5)).toEqual(["interrupted; long.txt is not loaded"]);
     expect(session.state).toBe(before);
+  });
+
+  test("a loaded scenario whose output differs only in wording gets no warning", () => {
+    const session = new InMemory();
+    session.files.set("s.txt", "world sync\n----\na b c are up at version 1, with leader a\n");
+    expect(session.say("load s.txt").join()).not.toContain("differs");
   });
 
   test("a loaded scenario touches no files, and a difference in its output is reported", () => {

@@ -27,6 +27,11 @@ export function createSimRunCommand(load: () => Promise<readonly Area[]>): Comma
     options: [
       { name: "rewrite", type: "flag", description: "update the expected output in the files" },
       {
+        name: "exact",
+        type: "flag",
+        description: "fail a scenario also if only the wording of its output differs",
+      },
+      {
         name: "break",
         type: "string",
         value: "WHAT",
@@ -92,6 +97,7 @@ export function createSimRunCommand(load: () => Promise<readonly Area[]>): Comma
         nodes,
         events,
         rewrite,
+        exact,
         mutants,
         break: stop,
         shrink: isShrunk,
@@ -147,7 +153,7 @@ export function createSimRunCommand(load: () => Promise<readonly Area[]>): Comma
           });
       } else if (files.length > 0) {
         for (const file of files)
-          if (!(await runScenario(ctx, { areas, file, rewrite }))) ctx.exitWith(8);
+          if (!(await runScenario(ctx, { areas, file, rewrite, exact }))) ctx.exitWith(8);
       } else if (
         !(await runRange(ctx, {
           area: areaNamed(area, areas),
@@ -280,10 +286,20 @@ async function playActions(
 /** Matches the start of a scenario: comments and empty lines, then the `world` verb. */
 const SCENARIO = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*world\b/;
 
+const REWORDED =
+  "These steps differ only in wording. --rewrite records it, and --exact fails for it.";
+
+type ScenarioRun = {
+  readonly areas: readonly Area[];
+  readonly file: string;
+  readonly rewrite: boolean;
+  readonly exact: boolean;
+};
+
 /** Runs a scenario. Returns true if the output matched its file, or the file was rewritten. */
 async function runScenario(
   ctx: Answering,
-  { areas, file, rewrite }: { areas: readonly Area[]; file: string; rewrite: boolean },
+  { areas, file, rewrite, exact }: ScenarioRun,
 ): Promise<boolean> {
   const { checkScript } = await import("../../engine/sim/scenario/script.ts");
   const text = await readScenario(file);
@@ -292,13 +308,17 @@ async function runScenario(
       "USAGE",
       `${file} is not a scenario and was left unchanged: a scenario starts with \`world\``,
     );
-  const { transcript, differences } = checkScript(file, text, areas);
+  const comparison = exact || rewrite ? "text" : "values";
+  const { transcript, differences, rewordings } = checkScript(file, text, areas, comparison);
   if (rewrite && transcript !== text) await writeNamedFile(file, transcript);
   const isSame = differences.length === 0;
+  const isReworded = rewordings.length > 0;
   const outcome = isSame ? "same" : rewrite ? "rewritten" : "different";
   await ctx.answer(
-    { event: "story", file, outcome, differences },
-    [`${file}: ${outcome}`, ...differences].join("\n"),
+    { event: "story", file, outcome, differences, ...(isReworded ? { rewordings } : {}) },
+    [`${file}: ${outcome}`, ...differences, ...(isReworded ? [REWORDED, ...rewordings] : [])].join(
+      "\n",
+    ),
   );
   return isSame || rewrite;
 }

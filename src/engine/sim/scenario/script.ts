@@ -12,6 +12,7 @@ import { WhatIfRunner, whatIfVerb } from "../whatif/whatif.ts";
 import type { VerbFailure } from "../world/trace.ts";
 import type { Area, RunningSim } from "./area.ts";
 import { inlineFileArgs, stripProgramName } from "./commands.ts";
+import { type Comparison, OutputComparer } from "./compare.ts";
 import { completionsOf } from "./completion.ts";
 import { correctionLines, isMisread, isRefusal } from "./corrections.ts";
 import { filePaths } from "./file-verbs.ts";
@@ -158,14 +159,12 @@ export class Scenario {
     const loaded = new Scenario(this.areas, {
       keepsCheckpoints: this.host.keepsCheckpoints === true,
     });
+    const comparer = new OutputComparer("values", stanzas);
     const differing: number[] = [];
     for (const stanza of stanzas) {
       const answer = loaded.replay(callGroupsOf(stanza), watch);
       if (answer === null) return [`interrupted; ${path} is not loaded`];
-      if (
-        stanza.answer.length > 0 &&
-        answer.join("\n") !== withoutCorrections(stanza.answer).join("\n")
-      )
+      if (stanza.answer.length > 0 && !comparer.agrees(stanza, answer))
         differing.push(stanza.lineNumber);
     }
     const { timeline } = loaded;
@@ -458,6 +457,8 @@ export type ScriptResult = {
    * matches.
    */
   readonly differences: readonly string[];
+  /** The same for the steps that differ only in wording which the comparison lets pass. */
+  readonly rewordings: readonly string[];
 };
 
 /**
@@ -498,17 +499,26 @@ function setBreak(scenario: Scenario, what: string, call: VerbCall): void {
 }
 
 /** Runs a scenario and compares each answer with the one that is written. */
-export function checkScript(name: string, text: string, areas: readonly Area[]): ScriptResult {
+export function checkScript(
+  name: string,
+  text: string,
+  areas: readonly Area[],
+  comparison: Comparison = "text",
+): ScriptResult {
   const scenario = new Scenario(areas);
   const stanzas = parseScenario(text);
+  const comparer = new OutputComparer(comparison, stanzas);
   const differences: string[] = [];
+  const rewordings: string[] = [];
   const answered = stanzas.map((stanza): Stanza => {
     const answer = scenario.answerStanza(stanza);
     if (answer.join("\n") !== withoutCorrections(stanza.answer).join("\n"))
-      differences.push(...difference(name, stanza, answer));
+      (comparer.agrees(stanza, answer) ? rewordings : differences).push(
+        ...difference(name, stanza, answer),
+      );
     return { ...stanza, answer };
   });
-  return { transcript: printScenario(answered), differences };
+  return { transcript: printScenario(answered), differences, rewordings };
 }
 
 function difference(name: string, stanza: Stanza, answer: readonly string[]): string[] {

@@ -1,0 +1,62 @@
+/** Which changes of a scenario's output are wording, and which are behaviour. */
+import { expect, test } from "bun:test";
+import { type Comparison, OutputComparer } from "../../src/engine/sim/scenario/compare.ts";
+import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
+
+const COMPARISONS: readonly Comparison[] = ["text", "answers", "values"];
+
+/** The comparisons that let this change pass. */
+function passing(recorded: string, now: string): Comparison[] {
+  const stanzas = parseScenario(`kv put k apple; kv put k pear\n----\n${recorded}\n`);
+  return COMPARISONS.filter((comparison) =>
+    new OutputComparer(comparison, stanzas).agrees(stanzas[0]!, now.split("\n")),
+  );
+}
+
+const APPLIED = "b: transaction 1.1 [0, 4096) is written [volume.applied]";
+const FOLLOWS = "c: follows b under ballot 2.2     [paxos.follows]";
+
+test.each([
+  [APPLIED, "b: has put [0, 4096) on a disk, for transaction 1.1 [volume.applied]"],
+  [APPLIED, "b: done                           [volume.applied]"],
+  [FOLLOWS, "c: now follows b, with ballot 2.2 in epoch 4 [paxos.follows]"],
+  ["2: p dist: late: it is dropped [sign.late]", "2: p dist: ignores a late answer [sign.late]"],
+  ["b → a  a member confirms [paxos.accept]", "b → a  a vote: it is on disk [paxos.accept]"],
+  ["p queue: error[BUSY]: 3 wait", "p queue: error[BUSY]: there are 3 waiting entries"],
+])("the sentence of a mark or an error may change: %s, %s", (recorded, now) => {
+  expect(passing(recorded, now)).toEqual(["answers", "values"]);
+});
+
+test.each([
+  ["p: fetched 3 entries into queue.a", "p: a round took 3 new entries to queue.a"],
+  ["c: starts", "c: is starting"],
+  ["write [0, 4096): no answer yet", "write [0, 4096): not answered so far"],
+  ["kv get k: apple, version 2", "kv get k: has apple since version 2"],
+])("only `sim run` lets the words of an answer change: %s, %s", (recorded, now) => {
+  expect(passing(recorded, now)).toEqual(["values"]);
+});
+
+test.each([
+  [APPLIED, APPLIED.replace("b:", "c:")],
+  [APPLIED, APPLIED.replace("1.1", "1.2")],
+  [APPLIED, APPLIED.replace("applied", "nospace")],
+  [APPLIED, APPLIED.replace(" [volume.applied]", "")],
+  [APPLIED, `${APPLIED}\n${APPLIED}`],
+  [`${APPLIED}\n${FOLLOWS}`, `${FOLLOWS}\n${APPLIED}`],
+  [FOLLOWS, FOLLOWS.replace("follows b", "follows d")],
+  ["b → a  confirms [paxos.accept]", "b → c  confirms [paxos.accept]"],
+  ["client 1: write: ok [volume.answered]", "client 1: write: closed [volume.answered]"],
+  ["error[BUSY]: later", "error[PARSE]: later"],
+  ["flush: ok", "flush: EIO"],
+  ["get x: 404 NoSuchKey", "get x: 404 NoSuchBucket"],
+  ["  a: clean, prefix 1.1", "  a: stale, prefix 1.1"],
+  ["a b c up at 5, leader a", "a b c up at 5, leader b"],
+  ["a b c up", "b c up"],
+  ["epoch 1, write quorum 2", "epoch 2, write quorum 1"],
+  ["kv get k: apple", "kv get k: pear"],
+  ["e could provide", "e could not provide"],
+  ['b: {"log":"one"}', 'b: {"log":"two"}'],
+  ["everything derives", "something else"],
+])("every comparison finds new behaviour: %s, %s", (recorded, now) => {
+  expect(passing(recorded, now)).toEqual([]);
+});
