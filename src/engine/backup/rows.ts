@@ -7,6 +7,7 @@ import { equalBytes } from "../base/bytes.ts";
 import { type PutOp, streamRowBatches } from "../client/store-rows.ts";
 import { findUnfinished, UNFINISHED_ROWS, type UnfinishedWork } from "../health/unfinished.ts";
 import { registerRecord } from "../paxos/services/register.ts";
+import { feedRow, type Subscriber, subscriberRow } from "../s3/feed/schema.ts";
 import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -143,4 +144,22 @@ export async function savedContents(
     buckets: buckets.map(({ key }) => keyParts.name(key)),
     unfinished: unfinishedAmong(found),
   };
+}
+
+/** The subscriptions of `s3 sync --watch` in a backup, each with the name of its bucket. */
+export async function savedCopies(
+  blobs: BlobStore,
+  manifest: Manifest,
+): Promise<{ readonly bucket: string; readonly name: string }[]> {
+  const buckets = new Map<number, string>();
+  const subscribers: Subscriber[] = [];
+  const search = await RowSearch.open(blobs, manifest);
+  await search.each(sortPrefixes(prefixes.feed, prefixes.subscription), ({ key, value }) => {
+    if (hasPrefix(key, prefixes.feed))
+      buckets.set(keyParts.number(key), feedRow.decode(value).bucket);
+    else subscribers.push(subscriberRow.decode(value));
+  });
+  return subscribers
+    .filter(({ copy }) => copy !== null)
+    .map(({ feed, name }) => ({ bucket: buckets.get(feed) ?? "", name }));
 }

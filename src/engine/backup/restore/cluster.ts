@@ -12,6 +12,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { sizeText } from "../../base/text.ts";
 import type { PutOp } from "../../client/store-rows.ts";
+import { KEPT_FOLDER } from "../../client/watch/kept.ts";
 import { UNFINISHED_ROWS, unfinishedProblems } from "../../health/unfinished.ts";
 import { RECEIPT_KEYS_FILE, signReceiptKeys } from "../../log/format/receipt-keys.ts";
 import { SECRET_FILE } from "../../node/config/cluster-secret.ts";
@@ -51,7 +52,7 @@ import type { BackupProgress } from "../progress.ts";
 import type { PublishedLog } from "../published-log.ts";
 import type { Manifest } from "../repository/manifest.ts";
 import type { OpenBackup } from "../repository/repository.ts";
-import { readRows, savedContents } from "../rows.ts";
+import { readRows, savedContents, savedCopies } from "../rows.ts";
 import type { RestoredSettings } from "../settings.ts";
 import { settingsToRestore } from "../settings.ts";
 import { restoreChunks } from "./chunk-files.ts";
@@ -240,6 +241,10 @@ async function build(
     options.logLine(`the volume ${name} was left out of this backup`);
   const { kv, s3 } = unfinishedProblems((await savedContents(backup.blobs, manifest)).unfinished);
   for (const { text } of [...kv, ...s3]) options.logLine(`warning: in this backup, ${text}`);
+  for (const { bucket, name } of await savedCopies(backup.blobs, manifest))
+    options.logLine(
+      `warning: the watched copy ${name} takes its target back to this backup of ${bucket}, and moves newer objects to ${KEPT_FOLDER} there, unless that site copies back. To get them here instead, stop the copy before you start this cluster, and run \`cairn s3 sync TARGET s3://${bucket}\` first`,
+    );
   return { ...cluster, version, restartedAudits: journal.step("audits").position ?? [] };
 }
 
