@@ -18,8 +18,10 @@ async function contentsOf(site: Cluster): Promise<Record<string, string>> {
   return Object.fromEntries(entries);
 }
 
-const subscribersOf = async (site: Cluster) =>
-  JSON.parse((await startS3(site.bench, {}, "status", "--json")).stdout)[0].subscribers ?? [];
+async function subscribersOf(site: Cluster) {
+  const [line] = (await startS3(site.bench, {}, "status", "--json")).stdout.split("\n");
+  return JSON.parse(line).subscribers ?? [];
+}
 
 /** Clients that write and delete at one site at a time. Each key belongs to one of them. */
 class Clients {
@@ -111,10 +113,7 @@ test("both sites' writes and deletions survive a failover and the return, or are
   const kept = [...Object.entries(atEast), ...Object.entries(atWest)].filter(([key]) =>
     key.startsWith(KEPT),
   );
-  const isListed = (key: string, value: string | undefined): boolean =>
-    kept.some(([name, held]) =>
-      value === undefined ? name === `${KEPT}${key}.not-deleted` : held === value,
-    );
+  const isListed = (value: string): boolean => kept.some(([, held]) => held === value);
   const contested = [...unsent.keys()].filter((key) => clients.last.get(west).has(key));
   for (const [key, allowed] of clients.allowed) {
     expect([key, atEast[key]]).toEqual([key, atWest[key]]);
@@ -123,11 +122,7 @@ test("both sites' writes and deletions survive a failover and the return, or are
   for (const key of contested)
     for (const value of [unsent.get(key), clients.last.get(west).get(key)])
       if (value !== undefined)
-        expect([key, value, atEast[key] === value || isListed(key, value)]).toEqual([
-          key,
-          value,
-          true,
-        ]);
+        expect([key, value, atEast[key] === value || isListed(value)]).toEqual([key, value, true]);
   expect(contested).toHaveLength(20);
   expect(kept.filter(([name]) => !contested.includes(/key-\d+/.exec(name)[0]))).toEqual([]);
   expect(westsCopy.exitCode).toBeNull();
