@@ -43,6 +43,7 @@ export const watchMutants: readonly Mutant[] = [
     '"destroy"',
   ]),
   loss("loser-not-kept", ['«await kept.object(name, to, has.etag ?? "")»', "name"]),
+  loss("damage-accepted", ["if («md5 === null») return (await client.headersOf(request))", "true"]),
   loss("second-conflict-not-kept", ["const isTaken = «plain !== null» &&", "false"]),
   siteBug("survey-blind", "a rebuilt source changes nothing", ['«origin === "other"»))', "false"]),
   siteBug("other-mark-ignored", "later write waits too", ['|| «origin === "other"»)', "false"]),

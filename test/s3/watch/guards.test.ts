@@ -78,7 +78,8 @@ test("nothing is deleted for an empty source, or for a 404 that the listing cont
   await settled(a);
   expect(copy.news.at(-1)).toMatchObject({ kind: "compared", spared: 1 });
   const answer = a.answer.bind(a);
-  a.answer = async (request) => (request.method === "HEAD" ? { status: 404 } : answer(request));
+  a.answer = async (request) =>
+    request.method === "HEAD" && request.path === "/east/k" ? { status: 404 } : answer(request);
   await a.user("PUT", "k", { body: "new" });
   await until(() => a.lags[0].failure !== null || a.lags[0].backlog === 0);
   expect([await b.read("k"), a.lags[0].backlog]).toEqual(["old#", 1]);
