@@ -2,6 +2,7 @@
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { refusal, SmallStore } from "../client/small-store.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { sdkAt } from "./cluster.ts";
 import { treeOf, writeTree } from "./trees.ts";
@@ -120,6 +121,35 @@ test("an object of several parts is compared by content, in both directions", as
   expect(await ok("cairn s3 sync s3://parts big --dry-run")).toContain("1 file copied");
   expect(await ok("cairn s3 sync big s3://parts")).toContain("1 file copied");
   expect(await ok("cairn s3 sync s3://parts big")).toContain("1 unchanged");
+});
+
+test("a copy that encrypts keeps the ETag and the CRC32 of the upload, and so is made once", async () => {
+  writeFileSync(inWork("video"), Buffer.alloc(17 * MIB, "frame"));
+  await ok("cairn s3 mb videos; cairn s3 cp video s3://videos/plain/");
+  const line = "cairn s3 sync s3://videos/plain s3://videos/safe --sse AES256";
+  expect(await ok(line)).toContain("1 file copied");
+  expect(await ok(line)).toContain("0 files copied");
+  const head = JSON.parse(await ok("cairn s3 head videos/safe/video --json"));
+  expect(head["x-amz-server-side-encryption"]).toBe("AES256");
+  const crc = Buffer.from(head["x-amz-checksum-crc32"], "base64").readUint32BE();
+  expect(crc).toBe(Bun.hash.crc32(readFileSync(inWork("video"))));
+  await ok("cairn s3 cat videos/safe/video | cmp - video");
+});
+
+test("a move into another store is refused only if that is this one", async () => {
+  const { accessKey, secretKey } = live.ready.s3;
+  const key = `AWS_ACCESS_KEY_ID=${accessKey} AWS_SECRET_ACCESS_KEY=${secretKey}`;
+  await using other = await SmallStore.start();
+  await ok("cairn s3 cp a.txt s3://docs/moved");
+  const moveTo = (url: string) => sh(`${key} cairn s3 mv s3://docs/moved ${url}/docs/`);
+  expect((await moveTo(live.node(1).s3)).stderr).toContain("is also the target");
+  other.intercept = ({ method }, serve) =>
+    method === "POST" ? refusal(403, "AccessDenied") : serve();
+  expect((await moveTo(other.client().url)).stderr).toContain("whether both buckets are the same");
+  other.intercept = (_, serve) => serve();
+  expect((await moveTo(other.client().url)).status).toBe(0);
+  expect(other.md5Of("moved")).toBe(Bun.MD5.hash("a", "hex"));
+  expect(await keysIn("docs")).not.toContain("moved");
 });
 
 test("a killed sync leaves no half file under a real name, and the next one finishes it", async () => {

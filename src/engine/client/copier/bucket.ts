@@ -4,12 +4,13 @@
 
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { checksumHeaderOf } from "../../s3/api/body/checksums.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { OtherStore } from "../other-store.ts";
 import { type RetryPolicy, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
-import { putWithMd5 } from "./digests.ts";
+import { crcHeaderOf, putWithMd5 } from "./digests.ts";
 import type { NameFilter } from "./filter.ts";
 import { listVersions } from "./listing.ts";
 import { copyBetweenStores } from "./remote-copy.ts";
@@ -19,6 +20,12 @@ import { partSizesOf, SourceObject } from "./source-object.ts";
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
 const PARALLEL_PART_COUNT = 4;
+/** An upload to this cluster that is larger gets a CRC32, so that its downloads need no MD5. */
+const UNSUMMED_BYTES_MAX = 1_024 * 1_024;
+const WHOLE_CRC = {
+  [checksumHeaderOf("algorithm")]: "CRC32",
+  [checksumHeaderOf("type")]: "FULL_OBJECT",
+};
 const UNKNOWN_TYPE = "application/octet-stream";
 
 /** `prefix` is empty or ends in a slash. */
@@ -106,26 +113,31 @@ export class BucketSide implements Side {
     const [type = UNKNOWN_TYPE] = this.options.guessesType ? Bun.file(path).type.split(";") : [];
     const headers = { ...(type !== UNKNOWN_TYPE && { "content-type": type }), ...target.headers };
     let size = 0;
+    const parts = partsOf(content);
+    const first: Uint8Array = (await parts.next()).value;
+    const second = await parts.next();
+    const hasCrc = first.length > UNSUMMED_BYTES_MAX && !(client instanceof OtherStore);
     const put = async (body: Uint8Array, more: Partial<S3ClientRequest>): Promise<string> => {
-      const etag = await putWithMd5(client, { ...more, path, body }, Bun.MD5.hash(body, "hex"));
+      const headers = { ...more.headers, ...(hasCrc && crcHeaderOf(body)) };
+      const etag = await putWithMd5(
+        client,
+        { ...more, path, headers, body },
+        Bun.MD5.hash(body, "hex"),
+      );
       size += body.length;
       onBytes(body.length);
       return etag;
     };
-    const parts = partsOf(content);
-    const first: Uint8Array = (await parts.next()).value;
-    const second = await parts.next();
     async function* all(): AsyncGenerator<Uint8Array> {
       yield* [first, second.value];
       yield* parts;
     }
     const putPart = (body: Uint8Array, query: Record<string, string>): Promise<string> =>
       put(body, { query });
+    const upload = { ...target, headers: { ...headers, ...(hasCrc && WHOLE_CRC) } };
     const etag = second.done
       ? await withRetries(retry, () => put(first, { headers: { ...headers, ...conditions } }))
-      : await uploadInParts(client, { ...target, headers }, all(), putPart, {
-          parallelCount: PARALLEL_PART_COUNT,
-        });
+      : await uploadInParts(client, upload, all(), putPart, { parallelCount: PARALLEL_PART_COUNT });
     return { size, etag };
   }
 

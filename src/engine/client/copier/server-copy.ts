@@ -3,13 +3,14 @@
  */
 
 import type { IncomingHttpHeaders } from "node:http";
+import { ALGORITHM_NAMES, checksumHeaderOf, isCrc } from "../../s3/api/body/checksums.ts";
 import { BODY_BYTES_MAX } from "../../s3/api/call.ts";
 import { isStoredHeader, tagIn } from "../../s3/api/objects/attributes.ts";
 import { encodePath, uriEncode } from "../../s3/api/request.ts";
 import { type PartQuery, type SentPart, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { isRefusedAs, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
-import { DamageError, ENCRYPTION, matchesEtag, md5In } from "./digests.ts";
+import { DamageError, ENCRYPTION, matchesEtag, md5In, WITH_CHECKSUM } from "./digests.ts";
 import { type ByteRange, evenSizes, partSizesOf, rangesOf } from "./source-object.ts";
 
 export { ENCRYPTION };
@@ -65,6 +66,14 @@ function buildCopyRequest(
   return { method: "PUT", path, headers, workMs: Math.ceil(bytes / REWRITE_BYTES_PER_MS) };
 }
 
+/** The headers by which an upload in parts gets the kind of checksum that the source has. */
+function checksumKindOf(head: IncomingHttpHeaders): Plan["headers"] {
+  const algorithm = ALGORITHM_NAMES.find((name) => checksumHeaderOf(name) in head);
+  if (algorithm === undefined) return {};
+  const type = isCrc(algorithm) ? String(head[checksumHeaderOf("type")]) : "COMPOSITE";
+  return { [checksumHeaderOf("algorithm")]: algorithm, [checksumHeaderOf("type")]: type };
+}
+
 /**
  * Copies by multipart upload, which unlike CopyObject inherits no metadata. Returns the copy's ETag.
  * If the parts are the source's own, that must be the source's.
@@ -78,6 +87,7 @@ export async function copyInParts(
   const { source, path, versionId, head } = plan;
   const headers = {
     ...storedHeadersOf(head),
+    ...checksumKindOf(head),
     "x-amz-tagging": await withRetries(plan.retry, () =>
       taggingOf({ client, path: source, versionId }),
     ),
@@ -105,10 +115,13 @@ export async function copyObject(
   copy: Copy & UploadTarget,
 ): Promise<{ readonly size: number; readonly etag: string; readonly stamp: string }> {
   const { source, versionId, conditions, retry } = copy;
-  const query = versionQuery(versionId);
-  const head = await withRetries(retry, () =>
-    client.headersOf({ method: "HEAD", path: source, query }),
-  );
+  const ask = {
+    method: "HEAD",
+    path: source,
+    query: versionQuery(versionId),
+    headers: WITH_CHECKSUM,
+  };
+  const head = await withRetries(retry, () => client.headersOf(ask));
   const [size, stamp] = [Number(head["content-length"]), head.etag ?? ""];
   // Without this header, S3 stores the copy of an encrypted object in the clear.
   const kept = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };

@@ -10,7 +10,14 @@ import { PART_COUNT_MAX, type UploadTarget } from "../multipart.ts";
 import { OtherStore, unlessRefused } from "../other-store.ts";
 import { HttpRefusal, isTransient, type RetryPolicy, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
-import { DamageError, ENCRYPTION, matchesEtag, PartHasher, partCountOf } from "./digests.ts";
+import {
+  DamageError,
+  ENCRYPTION,
+  matchesEtag,
+  PartHasher,
+  partCountOf,
+  WITH_CHECKSUM,
+} from "./digests.ts";
 
 /** S3's lower limit for each part but the last. */
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;
@@ -68,7 +75,7 @@ export class SourceObject {
   }
 
   static async open(object: RemoteObject, reading: Reading): Promise<SourceObject> {
-    const more = { signal: reading.signal, headers: { "x-amz-checksum-mode": "ENABLED" } };
+    const more = { signal: reading.signal, headers: WITH_CHECKSUM };
     const get = (): Promise<IncomingMessage> => readUnchanged(object, more);
     return new SourceObject(object, reading, await withRetries(reading.retry, get));
   }
