@@ -235,6 +235,18 @@ describe("a download", () => {
     await expect(bench.download("kms")).rejects.toMatchObject({ code: "S3_CONFLICT" });
   });
 
+  test("that waits for its store ends at a signal", async () => {
+    await using bench = await benchOf();
+    bench.from.intercept = (_, serve) => ({ ...serve(), halfway: "stalls" });
+    const stop = new AbortController();
+    const side = bench.sideOf(bench.from.client(), { signal: stop.signal });
+    const [unread, content] = [await side.open("small"), await side.open("small")];
+    const reading = Array.fromAsync(content.pieces);
+    setImmediate(() => stop.abort(new Error("stopped")));
+    await expect(reading).rejects.toThrow("stopped");
+    unread.close();
+  });
+
   test("from a store that falls silent ends", async () => {
     await using bench = await benchOf();
     bench.from.intercept = (_, serve) => ({ ...serve(), halfway: "stalls" });

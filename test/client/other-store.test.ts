@@ -1,13 +1,15 @@
 /** The client for other stores: its key, its region, and whether a store is this one. */
 import { afterAll, beforeEach, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { hasBucket } from "../../src/cmd/s3/places.ts";
-import { isSameBucket, originInRegion } from "../../src/engine/client/other-store.ts";
+import { isSameBucket, OtherStore, originInRegion } from "../../src/engine/client/other-store.ts";
 import { resolveAccess } from "../../src/engine/client/store-access.ts";
 import { refusal, SmallStore } from "./small-store.ts";
 
+const SOURCE = join(import.meta.dir, "../../src/engine/client/other-store.ts");
 const NOTE = { note: { parts: [Buffer.from("data")] } };
 
 describe("a region", () => {
@@ -52,6 +54,37 @@ describe("a region", () => {
   ])("moves %s to %s", (origin, moved) => {
     expect(originInRegion(origin, "eu-west-1")).toBe(moved);
   });
+});
+
+test.each(["http", "https"])(
+  "a store that takes a connection for %s and says nothing times out",
+  async (scheme) => {
+    await using server = createServer((socket) => socket.resume());
+    await new Promise((ready) => server.listen(0, "127.0.0.1", ready));
+    const endpoint = `${scheme}://127.0.0.1:${server.address().port}`;
+    const client = new OtherStore(
+      { name: "store", endpoint, accessKey: "key", secretKey: "secret" },
+      "docs",
+      50,
+    );
+    await expect(hasBucket(client, "docs")).rejects.toThrow("silent for 50 ms");
+  },
+);
+
+test("a target follows HTTP_PROXY, except to the names below one of NO_PROXY", async () => {
+  await using proxy = await SmallStore.start(NOTE);
+  await using direct = await SmallStore.start(NOTE);
+  // 0.0.0.0 stands for a name that needs no lookup, and 0.0 for its domain.
+  const endpoints = ["http://store.test", direct.client().url.replace("127.0.0.1", "0.0.0.0")];
+  const script = `const { OtherStore } = await import(${JSON.stringify(SOURCE)});
+    for (const endpoint of ${JSON.stringify(endpoints)}) {
+      const target = { name: "s3", endpoint, accessKey: "k", secretKey: "s" };
+      await new OtherStore(target, "docs", 60_000).bytes({ method: "GET", path: "docs/note" });
+    }`;
+  const env = { HTTP_PROXY: proxy.client().url, NO_PROXY: "a.test, 0.0" };
+  expect(await Bun.spawn([process.execPath, "-e", script], { env }).exited).toBe(0);
+  expect(proxy.seen.map(({ headers }) => headers.host)).toEqual(["store.test"]);
+  expect(direct.seen).toHaveLength(1);
 });
 
 test("an expired token is not taken for a missing bucket", async () => {

@@ -152,7 +152,13 @@ export class OtherStore extends S3Client {
 }
 
 function proxyAgentFor(protocol: string): Agent {
-  const options = { keepAlive: true, timeout: KEEP_ALIVE_MS, proxyEnv: process.env };
+  const { env } = process;
+  // For `fetch` and curl a name also stands for all below it, but for an agent only with a dot.
+  const no_proxy = (env["no_proxy"] || env["NO_PROXY"])?.replace(
+    /(?<=^|[\s,])\w[^\s,]*/g,
+    "$&,.$&",
+  );
+  const options = { keepAlive: true, timeout: KEEP_ALIVE_MS, proxyEnv: { ...env, no_proxy } };
   const agent =
     proxyAgents.get(protocol) ??
     (protocol === "https:" ? new TlsAgent(options) : new Agent(options));

@@ -33,6 +33,8 @@ import { S3Refusal } from "./s3-refusal.ts";
 
 /** The size limit of an XML response, which allows for a page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
+/** A body is written in slices, each of which shows that the server still reads. */
+const SLICE_BYTES = 256 * 1_024;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 /** A header with U+3000, as the bytes of its UTF-8. */
 const SPACE_PROBE = { "x-cairn-space": "a\xe3\x80\x80b" };
@@ -170,37 +172,56 @@ export class S3Client {
     const { url, region } = this.access;
     const relayed = this.relayPath === "" ? {} : { ...relayHeaders(url), [HOST_HEADER]: this.host };
     const path = this.relayPath + target;
-    const timeout = Math.min(Math.ceil(this.idleMs + (params.workMs ?? 0)), TIMER_MS_MAX);
+    const idleMs = Math.min(Math.ceil(this.idleMs + (params.workMs ?? 0)), TIMER_MS_MAX);
     const options = {
-      ...{ method: params.method, path, headers: { ...headers, ...length, ...relayed }, timeout },
+      ...{ method: params.method, path, headers: { ...headers, ...length, ...relayed } },
       ...(await this.connectionTo(url)),
     };
     params.signal?.throwIfAborted();
     const sent = url.startsWith("https:") ? requestTls(url, options) : request(url, options);
-    endOnAbort(sent, params.signal);
-    const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      sent.once("response", resolve);
-      sent.setTimeout(timeout, () => sent.destroy(new SilenceError(timeout)));
-      sent.on("error", (cause) => reject(tlsTrustError(url, cause) ?? this.broken(cause)));
-      if (stream === undefined) return void sent.end(body);
-      async function* parts(): AsyncGenerator<Uint8Array> {
-        try {
-          yield* stream?.parts ?? [];
-        } catch (error) {
-          reject(error);
-          throw error;
-        }
-      }
-      pipeline(parts, sent).catch((cause: unknown) => reject(this.broken(cause)));
-    });
-    // From here on `pieces` keeps the time, since the reader may be slow.
-    sent.setTimeout(0);
-    this.bodyIdleMs.set(response, timeout);
+    const response = await this.answerTo(sent, stream?.parts ?? body, idleMs, params.signal);
+    this.bodyIdleMs.set(response, idleMs);
     if ((response.statusCode ?? 0) < 300) return response;
     const document = await this.whole(response).catch(() => new Uint8Array(0));
     if (!sent.writableFinished) sent.destroy();
     const subject = this.subjectOf(params.path);
     throw new S3Refusal({ method: params.method, subject, region }, response, document);
+  }
+
+  /** Writes a request's body, and waits for the head. The socket's own timeout would miss a stalled handshake. */
+  private answerTo(
+    sent: ClientRequest,
+    body: S3Stream["parts"] | Uint8Array | undefined,
+    idleMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<IncomingMessage> {
+    const { url } = this.access;
+    const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
+    const fail = (cause: Error): void => {
+      reject(tlsTrustError(url, cause) ?? this.broken(cause));
+      sent.destroy(cause);
+    };
+    const timer = setTimeout(() => fail(new SilenceError(idleMs)), idleMs || TIMER_MS_MAX);
+    const interrupt = (): void => fail(new Error("interrupted"));
+    signal?.addEventListener("abort", interrupt);
+    sent.once("close", () => signal?.removeEventListener("abort", interrupt));
+    sent.once("response", resolve).on("error", fail);
+    async function* slices(): AsyncGenerator<Uint8Array> {
+      try {
+        for await (const part of body instanceof Uint8Array ? [body] : (body ?? []))
+          for (let at = 0; at < part.length; at += SLICE_BYTES) {
+            yield part.subarray(at, at + SLICE_BYTES);
+            timer.refresh();
+          }
+      } catch (error) {
+        reject(error);
+        throw error;
+      }
+    }
+    if (body === undefined || (body instanceof Uint8Array && body.length <= SLICE_BYTES))
+      sent.end(body);
+    else pipeline(slices, sent).catch((cause: unknown) => reject(this.broken(cause)));
+    return promise.finally(() => clearTimeout(timer));
   }
 
   /** Streams a response's body. Throws UNAVAILABLE if it is cut short, or stalls while the reader waits. */
@@ -284,12 +305,6 @@ export class S3Client {
       this.keyed = { scope, key: signingKey(this.access.secretKey, scope) };
     return { ...this.keyed, time };
   }
-}
-
-function endOnAbort(sent: ClientRequest, signal: AbortSignal | undefined): void {
-  const end = (): void => void sent.destroy(new Error("interrupted"));
-  signal?.addEventListener("abort", end);
-  sent.once("close", () => signal?.removeEventListener("abort", end));
 }
 
 function signed(
