@@ -181,6 +181,15 @@ describe("between stores", () => {
     expect((await bench.copy("parts")).etag).toBe(etagOf(inParts));
   });
 
+  test("a write on condition of an ETag is not repeated, since it may have made a version", async () => {
+    await using bench = await benchOf();
+    bench.to.intercept = (_, serve) => serve() && refusal(500, "InternalError");
+    await expect(bench.copy("small", { conditions: { "if-match": '"1"' } })).rejects.toThrow(
+      "InternalError",
+    );
+    expect(bench.to.seen).toHaveLength(1);
+  });
+
   test("a refused part is retried, and not the object", async () => {
     await using bench = await benchOf();
     const isSecond = ({ query }: Seen) => query.get("partNumber") === "2";

@@ -56,6 +56,7 @@ export const copierMutants: readonly Mutant[] = [
     "if («md5 === null») return (await client",
     "true",
   ]),
+  checkBug("repeats-version", "is not repeated", ['"if-match" in target.conditions', "false"]),
   checkBug("ignores-stored-etag", "ignores Content-MD5", ["(md5In(etag) ?? md5) !== md5", "false"]),
   checkBug("downloads-unchecked", "before the end of parts", ["await check.finish();", ""]),
   checkBug("download-trusts-second-reading", "before the end of whole", [

@@ -129,8 +129,10 @@ class Transfer {
     const { source, target } = this;
     const part: Part = { from: 0, to: source.size, countedBytes: 0 };
     const headers = { ...target.headers, ...target.conditions };
+    // If-Match may still hold after a write whose answer was lost, so only the caller can repeat that.
+    const retry = "if-match" in target.conditions ? undefined : target.retry;
     const send = (md5: string): Promise<string> =>
-      withRetries(target.retry, () => this.send(part, { headers }, md5));
+      withRetries(retry, () => this.send(part, { headers }, md5));
     // Under a key of a KMS, the ETag only looks like an MD5.
     const claimed = (source.head[ENCRYPTION] ?? "AES256") === "AES256" ? md5In(source.etag) : null;
     try {

@@ -311,6 +311,7 @@ export class ObjectImporter {
         headers,
         conditions: ifMatch ?? { "if-none-match": "*" },
         signal: NEVER,
+        retry: this.job.retry,
         onBytes: (count) => {
           tally.doneBytes += count;
         },
