@@ -38,39 +38,33 @@ export const copierMutants: readonly Mutant[] = [
   bug("any-order", "out of order", ["compareNames(last, value.name) <= 0", "true"]),
   bug("deletes-in-gap", "a skipped link", ["!isInGap(name, gaps)", "true"]),
   bug("moves-changed-file", "a move keeps", ["stampOf(fs.statSync(path)) !== stamp", "false"]),
-  bug("copies-torn-file", "rewritten while", ["«mustBeUnchanged();» size +=", ""]),
-  bug("copies-truncated-file", "truncated while", ["size < found.size", "false"]),
+  bug("copies-torn-file", "while it is read", ["«mustBeUnchanged();» size +=", ""]),
+  bug("copies-truncated-file", "while it is read", ["size < found.size", "false"]),
   {
     name: "copier.loses-skipped-keys",
     test: ["client/listing", "between two pages of versions"],
     edits: [["listing.hasVersions && !first.isLast", "false"]],
   },
-  checkBug("completes-unchecked", "always gives parts", [
-    "matchesEtag(received, source.etag)",
-    "true",
-  ]),
-  checkBug("trusts-second-reading", "always gives parts", ["ownSizes !== null", "false"]),
-  checkBug("trusts-own-hash", "always gives whole", ["source.mustMatch([md5]);", ""]),
+  checkBug("completes-unchecked", "always gives", ["matchesEtag(received, source.etag)", "true"]),
+  checkBug("trusts-second-reading", "always gives", ["ownSizes !== null", "false"]),
+  checkBug("trusts-own-hash", "always gives", ["source.mustMatch([md5]);", ""]),
   checkBug("keeps-damaged-part", "repeats only that part", ["md5In(sent.etag) === md5", "true"]),
-  checkBug("sends-no-digest", "one damaged write of whole", [
+  checkBug("sends-no-digest", "one damaged write", [
     "if («md5 === null») return (await client",
     "true",
   ]),
   checkBug("repeats-version", "is not repeated", ['"if-match" in target.conditions', "false"]),
   checkBug("ignores-stored-etag", "ignores Content-MD5", ["(md5In(etag) ?? md5) !== md5", "false"]),
-  checkBug("downloads-unchecked", "before the end of parts", ["await check.finish();", ""]),
-  checkBug("download-trusts-second-reading", "before the end of whole", [
+  checkBug("downloads-unchecked", "fails before the end", ["await check.finish();", ""]),
+  checkBug("download-trusts-second-reading", "fails before the end", [
     "if («sizes !== null») this.mustMatch",
     "false",
   ]),
-  checkBug("ignores-crc", "before the end of crc", [
+  checkBug("ignores-crc", "fails before the end", [
     "hasher.digest().toBase64() !== stored",
     "false",
   ]),
-  checkBug("trusts-one-reading", "before the end of kms", [
-    "again.join() !== md5s.join()",
-    "false",
-  ]),
+  checkBug("trusts-one-reading", "fails before the end", ["again.join() !== md5s.join()", "false"]),
   checkBug("resumes-other-object", "not with another object", [
     "versionId !== undefined || !etag",
     "true",
