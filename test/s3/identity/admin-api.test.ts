@@ -75,6 +75,7 @@ test("a user makes service accounts only for itself, and a narrowed key makes no
     bench.code(keys, `PUT ${API}/add-service-account`, { body: sealed(keys.secretKey, fields) });
   const narrowed = await bench.account("job", "alice", { policy: policy() });
   expect(await add(narrowed, {})).toBe("AccessDenied");
+  expect(await add(await bench.account("wide", "alice"), {})).toBe("AccessDenied");
   expect(await add(alice, { targetUser: bench.root.accessKey })).toBe("AccessDenied");
   expect(await add(alice, { accessKey: "job" })).toBe("XMinioIAMServiceAccountNotAllowed");
   await bench.account("other", bench.root.accessKey);
