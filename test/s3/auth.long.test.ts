@@ -72,6 +72,7 @@ const NEEDS: Readonly<Record<string, string>> = {
   "PUT /bucket?cairn-audit": "a",
   "PUT /bucket?notification": "a",
   "GET /bucket?events": "l",
+  "POST /bucket?cairn-skip": "a",
   ...Object.fromEntries(
     ["PUT", "GET", "POST", "DELETE"].map((method) => [`${method} /bucket?cairn-subscription`, "a"]),
   ),

@@ -16,6 +16,7 @@ import { type NodeJobResult, runJob } from "../../engine/operations/s3-jobs.ts";
 import { runOperation } from "../cli/operate.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
+import { quoteIfUnsafe } from "./address.ts";
 
 const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
@@ -55,14 +56,15 @@ export const s3Status = command({
     const header = "NODE ROLE GATE VERSION BUCKETS UPLOADS UNDER-REPLICATED TRANSFERS ENDPOINT";
     const values = answers.map(({ node, value, error }) => value ?? failureOf(node, error));
     const lags = answers.find(({ value }) => value?.subscribers)?.value?.subscribers ?? [];
-    const lagRows = lags.map(({ type, bucket, name, backlog, failure }) => [
+    const lagRows = lags.map(({ type, bucket, name, backlog, failure, key }) => [
       name,
       type,
       bucket,
       backlog,
       failure ?? "-",
+      key ? quoteIfUnsafe(key) : "-",
     ]);
-    const lagHeader = ["SUBSCRIBER", "TYPE", "BUCKET", "WAITING", "FAILURE"];
+    const lagHeader = ["SUBSCRIBER", "TYPE", "BUCKET", "WAITING", "FAILURE", "KEY"];
     const tables = [
       [header.split(" "), ...rows],
       ...(lags.length > 0 ? [[lagHeader, ...lagRows]] : []),

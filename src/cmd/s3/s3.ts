@@ -21,6 +21,7 @@ import {
 } from "./objects.ts";
 import { s3Gc, s3Scrub, s3Status } from "./operate.ts";
 import { bucketCors, bucketLifecycle, bucketPolicy, bucketVersioning } from "./settings.ts";
+import { s3Skip } from "./skip.ts";
 import { transferCommands } from "./transfer.ts";
 import { bucketQuota, s3Du } from "./usage.ts";
 import { s3Unwatch } from "./watch.ts";
@@ -43,6 +44,7 @@ export const s3Commands: readonly CommandSpec[] = [
   s3Rm,
   s3Presign,
   s3Unwatch,
+  s3Skip,
   s3Proof,
   s3Verify,
   s3Audit,

@@ -452,6 +452,8 @@ export const s3Status = {
       waitsSinceMs: orNull(number),
       missed: uint,
       failure: orNull(text),
+      /** Releases before 0.8.0 do not name the key. */
+      key: optional(orNull(text)),
     }),
   ),
 };

@@ -277,8 +277,9 @@ export type SubscriberOverview = {
   readonly waitMs: number;
   /** The changes that were dropped before it got them, until it is told of the gap. */
   readonly missed: number;
-  /** Why the last request to a webhook failed. */
+  /** Why its oldest waiting change failed, and the key of that change. */
   readonly failure: string | null;
+  readonly key?: string | null | undefined;
 };
 
 export type AuditedBucket = {

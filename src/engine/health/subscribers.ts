@@ -2,7 +2,7 @@
  * Judges the webhooks and subscriptions of S3's feed of changes. A short wait is normal. A long one,
  * or a gap, is a problem that names the subscriber.
  */
-import { pluralized } from "../base/text.ts";
+import { escapeLine, pluralized, shellQuote } from "../base/text.ts";
 import type { Problem, SubscriberOverview } from "./overview.ts";
 
 const WAIT_MS_MAX = 60_000;
@@ -13,12 +13,14 @@ export function subscriberProblems(subscribers: readonly SubscriberOverview[]): 
   const behind = subscribers.filter(({ waitMs, missed }) => waitMs > WAIT_MS_MAX || missed > 0);
   return behind
     .slice(0, NAMED_COUNT_MAX)
-    .map(({ type, name, bucket, backlog, waitMs, missed, failure }) => {
+    .map(({ type, name, bucket, backlog, waitMs, missed, failure, key }) => {
       const lag =
         missed > 0
           ? `has missed ${pluralized(missed, "change")}, and ${backlog} more wait`
           : `is ${pluralized(backlog, "change")} behind, the oldest by ${pluralized(Math.floor(waitMs / 60_000), "minute")}`;
-      const text = `the ${type} ${name} of ${bucket} ${lag}${failure === null ? "" : `: ${failure}`}`;
+      const where = key ? `, at the key ${escapeLine(JSON.stringify(key))}` : "";
+      const text = `the ${type} ${name} of ${bucket} ${lag}${where}${failure === null ? "" : `: ${failure}`}`;
+      const skip = `\`cairn s3 skip ${bucket} ${shellQuote(name)}\``;
       return {
         check: "s3",
         node: null,
@@ -26,7 +28,7 @@ export function subscriberProblems(subscribers: readonly SubscriberOverview[]): 
         gist: "a subscriber of S3 is behind",
         fix:
           type === "webhook"
-            ? FIX
+            ? `${key ? `mend the receiver, or give up that change with ${skip}; ` : ""}${FIX}`
             : `start its \`s3 sync --watch\` and mend what that reports, or give it up with \`cairn s3 unwatch ${bucket} ${name}\``,
       };
     });

@@ -18,11 +18,9 @@ export const feedMutants: readonly Mutant[] = [
     'recordChange(change, bucket, "s3:ObjectRemoved:Delete", key, found.version, found.version);',
     "",
   ]),
-  seeded("failure-counts-as-taken", [
-    "return «void failures.push(failure)»;",
-    "void taken.add(change.seq)",
-  ]),
-  seeded("cursor-passes-untaken", ["if («!taken.has(seq)») break;", "false"]),
+  seeded("failure-counts-as-taken", ["held.add(change.key, change.seq, failure);", ""]),
+  seeded("cursor-passes-untaken", ["if («seq > this.front») return", "true"]),
+  seeded("held-key-overtaken", ["held.failureOf(change.key)", "undefined"]),
   seeded("one-key-side-by-side", [
     "Map.groupBy(page, «({ key }) => key»)",
     "({ seq }) => String(seq)",
@@ -33,9 +31,15 @@ export const feedMutants: readonly Mutant[] = [
   ]),
   seeded("gap-not-told", ["if («cursor >= head.first») return changes;", "true"]),
   tested("gap-counts-as-taken", "the last dropped change", [
-    "if («page[0]?.event === GAP_EVENT»)",
-    "false",
+    "if («dropped.length === 0») return;",
+    "true",
   ]),
+  tested("skips-other-key", "a skip gives up", ["key !== skipped.key", "false"]),
+  tested("skips-without-failure", "a skip gives up", [
+    'named.find(({ failure }) => «failure !== ""»)',
+    "true",
+  ]),
+  tested("skips-comparison", "no copy skips", ['isGap && stuck.type === "subscription"', "false"]),
   tested("successor-acknowledged", "an earlier subscriber", [
     "«found?.id === ref.id» ? found",
     "true",

@@ -134,6 +134,46 @@ test("a webhook that redirects is named, holds up no other, and is told of its g
   );
 });
 
+test("an event that a webhook refuses holds up no other, and `s3 skip` gives it up", async () => {
+  const [Bucket, key] = ["picky", "a\u001b b"];
+  await s3.createBucket({ Bucket });
+  await setRules(Bucket, {});
+  main.refusedKey = `${Bucket}/${key}`;
+  for (const each of [key, "good"]) await put(Bucket, each);
+  expect(await linesOf(main, Bucket, 1)).toEqual(["s3:ObjectCreated:Put good"]);
+  await eventually(
+    async () => (await live.run("s3", "status")).stdout,
+    (text) => text.includes('status 400  "a\\u001b b"'),
+  );
+  expect((await live.run("s3", "skip", Bucket, "main", "good")).stderr).toContain("S3_CONFLICT");
+  expect((await live.run("s3", "skip", Bucket, "other")).stderr).toContain("NOT_FOUND");
+  expect((await live.run("s3", "skip", Bucket, "main", key)).stdout).toBe(
+    'skipped s3:ObjectCreated:Put of "a\\u001b b" for the webhook main of picky\n',
+  );
+  await eventually(
+    () => subscribersOf(Bucket),
+    ([lag]) => lag?.["backlog"] === 0,
+  );
+});
+
+test("a subscription's client learns that its stuck change was skipped", async () => {
+  const Bucket = "stuck";
+  await s3.createBucket({ Bucket });
+  const send = (method: string, more = "") =>
+    sendRaw(signed(method, `/${Bucket}?cairn-subscription=site${more}`));
+  const read = async () => JSON.parse((await send("GET")).text.split("\r\n\r\n")[1]!);
+  await send("PUT");
+  for (const key of ["a", "bad", "c"]) await put(Bucket, key);
+  const [, bad, c] = (await read()).changes;
+  const acknowledge = async () => (await send("POST", `&position=${bad.position}&failure=no`)).text;
+  expect(await acknowledge()).toContain(`x-cairn-position: ${bad.position}\r`);
+  expect(await subscribersOf(Bucket)).toMatchObject([{ key: "bad", failure: "no" }]);
+  expect((await live.run("s3", "skip", Bucket, "site", "bad")).stdout).toContain("skipped");
+  expect(await acknowledge()).toContain(`x-cairn-position: ${c.position}\r`);
+  expect(await subscribersOf(Bucket)).toMatchObject([{ key: null, failure: null }]);
+  expect(await read()).toMatchObject({ changes: [c], stored: c.position });
+});
+
 /** Opens a stream of events. `ended` resolves when the node closes it. */
 async function listen(path: string, keys?: Keys) {
   const { headers, path: target } = signed("GET", path, keys);

@@ -11,8 +11,14 @@ import { refreshCall, visibleChanges } from "../../../src/engine/s3/api/events/r
 import { parseTarget } from "../../../src/engine/s3/api/request.ts";
 import type { S3Deps } from "../../../src/engine/s3/chunks/deps.ts";
 import { selectEvent } from "../../../src/engine/s3/feed/events.ts";
-import { changesFrom, feedOf, subscribersIn } from "../../../src/engine/s3/feed/read.ts";
+import {
+  changesFrom,
+  feedOf,
+  subscriberLags,
+  subscribersIn,
+} from "../../../src/engine/s3/feed/read.ts";
 import type { SubscriberKind } from "../../../src/engine/s3/feed/schema.ts";
+import { planSkip } from "../../../src/engine/s3/feed/skip.ts";
 import { FeedWorker, LISTENER_LEASE_MS } from "../../../src/engine/s3/feed/worker.ts";
 import { markRestore } from "../../../src/engine/s3/feed/write.ts";
 import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
@@ -52,11 +58,28 @@ class Leader extends Master {
       ["main", (body: string) => new Future().resolve(this.post(JSON.parse(body)))],
     ]),
   } as unknown as S3Deps;
-  private readonly worker = new FeedWorker(this.deps);
+  readonly logged: string[] = [];
+  /** The number of requests that the webhook has refused. */
+  refusalCount = 0;
+  private worker = new FeedWorker(this.deps);
 
   constructor() {
     super();
     this.upgrade();
+    this.worker.logLine = (text) => this.logged.push(text);
+  }
+
+  /** Forgets all that is not stored, as a new leader does. */
+  replaceWorker(): void {
+    this.worker = new FeedWorker(this.deps);
+  }
+
+  /** Does what `s3 skip` does, and returns the skipped key or the kind of refusal. */
+  skip(name: string, key: string | null = null): string {
+    const plan = planSkip(this.rows, bucketId, name, key);
+    if (plan.kind !== "skip") return plan.kind;
+    this.run({ kind: "feed-ack", items: [plan.next] });
+    return plan.skipped.key;
   }
 
   subscribe(type: SubscriberKind, name = "main") {
@@ -86,8 +109,12 @@ class Leader extends Master {
   }
 
   private post({ EventName, Key }: Record<string, string>): string | null {
-    if (this.refused.includes(Key!)) return "refused";
-    this.posted.push(`${EventName!.replace(/.*:/, "")} ${Key}`);
+    const short = EventName!.replace(/.*:/, "");
+    if (this.refused.includes(Key!) || this.refused.includes(`${short} ${Key}`)) {
+      this.refusalCount++;
+      return "refused";
+    }
+    this.posted.push(`${short} ${Key}`);
     return null;
   }
 }
@@ -195,7 +222,78 @@ test("a webhook is told of a gap even if it has taken the last dropped change", 
   leader.pass(0);
   leader.refused = [];
   leader.pass();
-  expect(leader.posted).toEqual(["Put docs/a", "Put docs/a", "Gap docs/", "Put docs/c"]);
+  expect(leader.posted).toEqual(["Put docs/a", "Put docs/a", "Put docs/c", "Gap docs/"]);
+});
+
+test("a refused change holds up only its own key, which the status and the log name", () => {
+  const leader = new Leader();
+  leader.subscribe("webhook");
+  leader.refused = ["Put docs/bad"];
+  leader.put("bad");
+  leader.delete("bad");
+  for (let at = 0; at < 600; at++) leader.put(`k${at}`);
+  for (const _ of [1, 2, 3]) leader.pass(70_000);
+  expect([leader.posted.length, leader.posted.at(-1)]).toEqual([600, "Put docs/k599"]);
+  expect(subscriberLags(leader.rows)).toMatchObject([{ key: "bad", failure: "refused" }]);
+  expect(leader.logged).toEqual([
+    'the webhook main of docs has not taken a change of the key "bad": refused',
+  ]);
+  leader.replaceWorker();
+  leader.refused = [];
+  leader.pass();
+  expect(leader.posted.filter((line) => line.endsWith("bad"))).toEqual([
+    "Put docs/bad",
+    "Delete docs/bad",
+  ]);
+  expect(subscriberLags(leader.rows)).toMatchObject([{ backlog: 0, key: null, failure: null }]);
+});
+
+test("a skip gives up the oldest change, only while that fails, and the key's next one follows", () => {
+  const leader = new Leader();
+  leader.subscribe("webhook");
+  leader.refused = ["Put docs/bad", "Put docs/worse"];
+  for (const key of ["bad", "worse", "good"]) leader.put(key);
+  leader.delete("bad");
+  expect([leader.skip("main"), leader.skip("other")]).toEqual(["refused", "unknown"]);
+  leader.pass();
+  expect(["worse", "bad", null].map((key) => leader.skip("main", key))).toEqual([
+    "refused",
+    "bad",
+    "refused",
+  ]);
+  leader.pass(0);
+  expect(leader.posted).toEqual(["Put docs/good", "Delete docs/bad"]);
+  expect(leader.skip("main")).toBe("worse");
+  leader.pass(0);
+  expect([leader.posted.length, subscriberLags(leader.rows)[0]?.backlog]).toEqual([2, 0]);
+});
+
+test("a webhook may skip a gap, but no copy skips its comparison", () => {
+  const leader = new Leader();
+  leader.subscribe("webhook");
+  const copy = leader.subscribe("subscription", "copy");
+  leader.refused = ["docs/", "docs/a"];
+  leader.settings.changesKept = 1;
+  for (const key of ["a", "a", "b"]) leader.put(key);
+  leader.run({ kind: "feed-ack", items: [{ ...copy, failure: "denied" }] });
+  for (const _ of [1, 2]) leader.pass();
+  expect([leader.skip("copy"), leader.skip("main")]).toEqual(["refused", ""]);
+  leader.pass();
+  expect(leader.posted).toEqual(["Put docs/b"]);
+  expect(subscriberLags(leader.rows).at(-1)).toMatchObject({ name: "main", backlog: 0, missed: 0 });
+});
+
+test("a webhook that is down gets a bounded number of requests, and then every event", () => {
+  const leader = new Leader();
+  leader.subscribe("webhook");
+  const keys = Array.from({ length: 1_300 }, (_, at) => `k${at}`);
+  leader.refused = keys.map((key) => `docs/${key}`);
+  for (const key of keys) leader.put(key);
+  for (const _ of [1, 2]) leader.pass();
+  expect(leader.refusalCount).toBe(1_024 + 16);
+  leader.refused = [];
+  leader.pass();
+  expect(leader.posted.toSorted()).toEqual(keys.map((key) => `Put docs/${key}`).sort());
 });
 
 test("a listener ends a minute after it last renewed its row", () => {

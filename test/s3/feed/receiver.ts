@@ -16,6 +16,8 @@ export class Receiver implements Disposable {
   /** The path and the credentials of every request. */
   readonly requests = new Set<string>();
   status = 200;
+  /** The `BUCKET/KEY` whose events it always refuses. */
+  refusedKey = "";
   onPost = (): void => {};
   readonly url: string;
   private server: Bun.Server<undefined>;
@@ -49,6 +51,7 @@ export class Receiver implements Disposable {
       const { status } = this;
       this.requests.add(`${new URL(request.url).pathname} ${request.headers.get("authorization")}`);
       const posted = (await request.json()) as Posted;
+      if (posted.Key === this.refusedKey) return new Response("no", { status: 400 });
       if (status === 200) this.posts.push(posted);
       this.onPost();
       return new Response("thanks", { status, headers: { location: "/elsewhere" } });

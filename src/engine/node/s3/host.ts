@@ -206,6 +206,7 @@ export class S3Host {
     };
     const ends = this.openLanes().openChunks(forLanes, fail);
     const table: S3Node = new S3Node(deps, ends);
+    table.feed.logLine = (text) => hooks.logLine(text);
     this.deps = deps;
     this.table = table;
     const settling = table.every(SETTLE_MS, () => table.diskMigrator.run());

@@ -74,6 +74,7 @@ const CODES = {
   ServiceUnavailable: [503, "The service is not available. Retry the request."],
   SignatureDoesNotMatch: [403, "The signature does not match. Check your key and signing method."],
   SlowDown: [503, "Reduce your request rate."],
+  NothingToSkip: [409, "The subscriber has no change that can be skipped."],
   SubscriptionTakenOver: [409, "Another process has taken over this subscription."],
   TooManySubscribers: [409, "The limit on webhooks, subscriptions or listeners is reached."],
   XAmzContentSHA256Mismatch: [400, "The body does not match x-amz-content-sha256."],

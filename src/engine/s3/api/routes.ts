@@ -42,6 +42,7 @@ import {
   deleteSubscription,
   putSubscription,
   readSubscription,
+  skipChange,
 } from "./events/subscriptions.ts";
 import {
   getLegalHold,
@@ -218,6 +219,7 @@ export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
       "PutBucketNotification",
       acknowledge,
     ),
+    "POST /bucket?cairn-skip": route("SkipChange", "PutBucketNotification", skipChange),
     "DELETE /bucket?cairn-subscription": route(
       "DeleteSubscription",
       "PutBucketNotification",

@@ -78,6 +78,12 @@ export function changesFrom(rows: S3Rows, feed: number, cursor: number): Numbere
   return [{ ...gapIn(head.bucket, feed, stamp, timeMs), seq: head.first - 1 }];
 }
 
+/** Reads one change, or the gap that stands for it. Null if it has not been made. */
+export function changeAt(rows: S3Rows, feed: number, seq: number): NumberedChange | null {
+  const change = rows.get(feedKeys.change(feed, seq), changeRow);
+  return change === null ? (changesFrom(rows, feed, seq)[0] ?? null) : { ...change, seq };
+}
+
 export type SubscriberLag = {
   readonly bucket: string;
   readonly type: string;
@@ -88,6 +94,8 @@ export type SubscriberLag = {
   /** The changes that were dropped before it got them, and of which it has not been told yet. */
   readonly missed: number;
   readonly failure: string | null;
+  /** The key of the oldest waiting change, if the subscriber is failing and that is no gap. */
+  readonly key: string | null;
 };
 
 /** The lag of the 100 webhooks and subscriptions that are furthest behind. */
@@ -96,9 +104,12 @@ export function subscriberLags(rows: S3Rows): SubscriberLag[] {
     ({ type, feed, name, cursor, failure }): SubscriberLag => {
       const { bucket = "", first = 0, count = 0 } = feedOf(rows, feed) ?? {};
       const from = Math.max(cursor, first);
-      const waitsSinceMs = rows.get(feedKeys.change(feed, from), changeRow)?.timeMs ?? null;
+      const oldest = rows.get(feedKeys.change(feed, from), changeRow);
+      const waitsSinceMs = oldest?.timeMs ?? null;
+      const isStuck = failure !== "" && from === cursor && oldest?.event !== START_EVENT;
+      const key = (isStuck && oldest?.key) || null;
       const counts = { backlog: count - from, missed: from - cursor };
-      return { bucket, type, name, ...counts, waitsSinceMs, failure: failure || null };
+      return { bucket, type, name, ...counts, waitsSinceMs, failure: failure || null, key };
     },
   );
   const sinceMs = (lag: SubscriberLag): number =>

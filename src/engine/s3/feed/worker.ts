@@ -3,6 +3,7 @@
  * cursors, ends abandoned subscribers and trims the feeds. Every node wakes its waiting readers.
  */
 import { EngineError } from "../../base/errors.ts";
+import { escapeLine } from "../../base/text.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { commit, type S3Deps } from "../chunks/deps.ts";
 import { DAY_MS } from "../metadata/lifecycle.ts";
@@ -19,6 +20,8 @@ export const FEED_TURN_MS = 1_000;
 export const LISTENER_LEASE_MS = 60_000;
 /** The shortest time between two wakes. Under load, changes gather in it, and each then costs less. */
 const WAKE_MS = 50;
+/** The shortest time between two lines about one webhook in the node's log. */
+const LOG_EVERY_MS = 60_000;
 const TRIMS_PER_TURN_MAX = 64;
 
 const nameOf = ({ type, feed, name, id }: Subscriber): string => `${type} ${feed} ${id} ${name}`;
@@ -28,7 +31,10 @@ export class FeedWorker {
   readonly failed = new Future<void>();
   /** The number of listeners that this node serves. */
   listenerCount = 0;
+  /** Writes to the node's log. The simulator has none. */
+  logLine = (_text: string): void => {};
   private readonly deps: S3Deps;
+  private readonly logged = new WeakMap<Delivery, { text: string; atMs: number }>();
   private deliveries = new Map<string, Delivery>();
   /** When this leader first saw each subscriber that may be abandoned in its present state. */
   private silentSinceMs = new Map<string, number>();
@@ -96,16 +102,34 @@ export class FeedWorker {
       const delivery = before.get(nameOf(stored)) ?? new Delivery(this.deps, stored);
       this.deliveries.set(nameOf(stored), delivery);
       this.start(delivery);
-      const { cursor, failure } = delivery;
-      return cursor > stored.cursor || failure !== stored.failure
-        ? { ...stored, cursor, failure }
-        : [];
+      const { cursor, failure } = delivery.progress;
+      // After a skip, the delivery may still be at the skipped change.
+      if (cursor < stored.cursor) return [];
+      if (failure !== "") this.logFailure(stored, delivery);
+      // A new leader keeps the stored failure until it has tried that change itself.
+      const isNew = cursor > stored.cursor || (failure !== "" && failure !== stored.failure);
+      return isNew ? { ...stored, cursor, failure } : [];
     });
     if (items.length > 0) yield* commit(this.deps, { kind: "feed-ack", items });
   }
 
+  private logFailure({ name, feed }: Subscriber, delivery: Delivery): void {
+    const { key, failure } = delivery.progress;
+    const bucket = this.deps.read((rows) => feedOf(rows, feed))?.bucket;
+    const what = key === "" ? "a gap" : `a change of the key ${escapeLine(JSON.stringify(key))}`;
+    const text = `the webhook ${name} of ${bucket} has not taken ${what}: ${failure}`;
+    const [last, atMs] = [this.logged.get(delivery), this.deps.monotonicMs()];
+    if (last !== undefined && (last.text === text || atMs < last.atMs + LOG_EVERY_MS)) return;
+    this.logged.set(delivery, { text, atMs });
+    this.logLine(text);
+  }
+
   private start(delivery: Delivery): void {
-    const run = spawn(delivery.run());
+    for (const task of [delivery.retry(), delivery.sendNew()]) this.runInBackground(task);
+  }
+
+  private runInBackground(task: Task): void {
+    const run = spawn(task);
     run.onDone(() => {
       try {
         run.result();

@@ -1,6 +1,6 @@
 /**
  * Cairn's own S3 operations for a named, durable subscription to a bucket's changes
- * (docs/design/changes.md): create it, read from its cursor, acknowledge, and delete it.
+ * (docs/design/changes.md): create it, read from its cursor, acknowledge, skip, and delete it.
  */
 
 import { utf8 } from "../../../base/bytes.ts";
@@ -13,6 +13,7 @@ import {
   START_EVENT,
 } from "../../feed/read.ts";
 import { FAILURE_LENGTH_MAX, feedKeys, type Subscriber, subscriberRow } from "../../feed/schema.ts";
+import { planSkip } from "../../feed/skip.ts";
 import { OBJECT_KEY_BYTES_MAX } from "../../metadata/schema.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
@@ -23,6 +24,11 @@ import { parseS3Count, type S3Response } from "../request.ts";
 import { refreshCall, visibleChanges } from "./reader.ts";
 
 const WAIT_S_MAX = 30;
+/** The header that answers an acknowledgement with the stored position, which a skip may have moved. */
+const POSITION_HEADER = "x-cairn-position";
+
+/** The position just before the change `seq`. */
+const positionOf = ({ id }: Subscriber, seq: number): string => `${id}-${seq}`;
 
 function namedIn(call: S3Call): Pick<Subscriber, "type" | "feed" | "name"> {
   const name = call.query.get("cairn-subscription") ?? "";
@@ -109,14 +115,15 @@ export async function readSubscription(call: S3Call): Promise<S3Response> {
     const next = (page.at(-1)?.seq ?? cursor - 1) + 1;
     const changes = visibleChanges(call, "ListBucketVersions", page)
       .filter(({ event }) => event !== GAP_EVENT && event !== START_EVENT)
-      .map(shownChange);
+      .map((change) => ({ ...shownChange(change), position: positionOf(subscriber, change.seq) }));
     const isGap = ({ event, key }: NumberedChange): boolean =>
       event === GAP_EVENT || (event === START_EVENT && key === subscriber.name);
     const hasGap = given === null || page.some(isGap);
     const remaining = call.read((rows) => feedOf(rows, call.bucket.id)?.count ?? next) - next;
-    const position = `${subscriber.id}-${next}`;
+    const position = positionOf(subscriber, next);
     const copy = subscriber.copy ?? undefined;
-    return jsonResponse({ changes, hasGap, position, remaining, copy });
+    const stored = positionOf(subscriber, subscriber.cursor);
+    return jsonResponse({ changes, hasGap, position, remaining, copy, stored });
   }
 }
 
@@ -134,6 +141,25 @@ export async function acknowledge(call: S3Call): Promise<S3Response> {
     .replace(/[\p{Cc}\p{Bidi_Control}]/gu, "?")
     .slice(0, FAILURE_LENGTH_MAX)
     .toWellFormed();
-  await call.commit({ kind: "feed-ack", items: [{ ...subscriber, cursor, failure }] });
-  return NO_CONTENT();
+  // The failure at a skipped position must not pass for one of the next change, which a skip would drop.
+  const item = { ...subscriber, cursor, failure: cursor < subscriber.cursor ? "" : failure };
+  await call.commit({ kind: "feed-ack", items: [item] });
+  const stored = positionOf(subscriber, Math.max(subscriber.cursor, cursor));
+  return { status: 204, headers: { [POSITION_HEADER]: stored } };
+}
+
+/** Moves the cursor of a failing webhook or subscription past its oldest change, and answers with that. */
+export async function skipChange(call: S3Call): Promise<S3Response> {
+  new Permissions(call).require({ action: "ListBucketVersions", key: "" });
+  const [name, key] = [call.query.get("cairn-skip") ?? "", call.query.get("key") ?? null];
+  const plan = call.read((rows) => planSkip(rows, call.bucket.id, name, key));
+  if (plan.kind === "unknown")
+    throw new S3Error(
+      "NoSuchSubscription",
+      "The bucket has no webhook or subscription of this name.",
+    );
+  if (plan.kind === "refused") throw new S3Error("NothingToSkip", plan.reason);
+  const { skipped, next } = plan;
+  await call.commit({ kind: "feed-ack", items: [next] });
+  return jsonResponse({ type: next.type, event: skipped.event, key: skipped.key });
 }
