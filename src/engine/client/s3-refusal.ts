@@ -73,7 +73,13 @@ export class S3Refusal extends HttpRefusal {
     const code = CODES_BY_NAME.get(s3Code) ?? (reason === "locked" ? "S3_LOCKED" : CODES[status]);
     super(
       { code: code ?? "FAILED", message: request.subject + detail + advice },
-      { status, retryAfterMs: retryAfterMsOf((name) => headers[name]), s3Code, reason },
+      {
+        status,
+        retryAfterMs: retryAfterMsOf((name) => headers[name]),
+        s3Code,
+        reason,
+        isDeleteMarker: headers["x-amz-delete-marker"] === "true",
+      },
     );
     const text = lenientText(body);
     const words = [s3Code ?? "", text.includes("<") ? message : text].map(printable);

@@ -134,6 +134,10 @@ export const copierMutants: readonly Mutant[] = [
     'this.denied.has("publicAccessBlock")',
     "false",
   ]),
+  importBug("misses-delete-marker", [
+    'isDeleteMarker: «headers["x-amz-delete-marker"] === "true"»',
+    "false",
+  ]),
   importBug("stores-in-clear", ["...(«head[ENCRYPTION] !== undefined» && {", "false"]),
   importBug("locks-by-default", ["this.sides.hasDefaultRetention", "false"]),
   importBug("lifts-denials", ["denialsOf(present[name])", "undefined"]),

@@ -136,4 +136,17 @@ test("an import loses, locks and exposes nothing", async () => {
   await old.deleteObject(emptied);
   expect(await differencesAfter("emptied")).toEqual([expect.stringContaining("is empty")]);
   expect(await statusOf("emptied/k")).toBe(200);
+
+  // As MinIO may, the source stops listing a key that has a delete marker and an older version.
+  const unlisted = { Bucket: "unlisted", Key: "logs/day1" };
+  await old.createBucket({ ...unlisted, ObjectLockEnabledForBucket: true });
+  for (const Key of [unlisted.Key, "other"])
+    await old.putObject({ ...unlisted, Key, Body: "kept" });
+  await old.deleteObject(unlisted);
+  expect(await differencesAfter("unlisted")).toEqual([]);
+  const ask = source.client.send.bind(source.client);
+  source.client.send = ({ query = {}, ...request }) =>
+    ask({ ...request, query: "versions" in query ? { ...query, prefix: "other" } : query });
+  expect(await differencesAfter("unlisted")).toEqual([]);
+  expect(await versionsOf(own, "unlisted")).toEqual(await versionsOf(old, "unlisted"));
 }, 120_000);
