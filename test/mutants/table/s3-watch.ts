@@ -43,7 +43,11 @@ export const watchMutants: readonly Mutant[] = [
     '"destroy"',
   ]),
   loss("loser-not-kept", ['«await kept.object(name, to, has.etag ?? "")»', "name"]),
-  loss("damage-accepted", ["if («md5 === null») return (await client.headersOf(request))", "true"]),
+  loss(
+    "damage-accepted",
+    ["if («md5 === null») return (await client.headersOf(request))", "true"],
+    ["(«isWhole» && checksumOf(head))", "false"],
+  ),
   loss("second-conflict-not-kept", ["const isTaken = «plain !== null» &&", "false"]),
   siteBug("survey-blind", "a rebuilt source changes nothing", ['«origin === "other"»))', "false"]),
   siteBug("other-mark-ignored", "later write waits too", ['|| «origin === "other"»)', "false"]),
