@@ -150,7 +150,6 @@ export async function acknowledge(call: S3Call): Promise<S3Response> {
 
 /** Moves the cursor of a failing webhook or subscription past its oldest change, and answers with that. */
 export async function skipChange(call: S3Call): Promise<S3Response> {
-  new Permissions(call).require({ action: "ListBucketVersions", key: "" });
   const [name, key] = [call.query.get("cairn-skip") ?? "", call.query.get("key") ?? null];
   const plan = call.read((rows) => planSkip(rows, call.bucket.id, name, key));
   if (plan.kind === "unknown")
@@ -158,6 +157,8 @@ export async function skipChange(call: S3Call): Promise<S3Response> {
       "NoSuchSubscription",
       "The bucket has no webhook or subscription of this name.",
     );
+  // Both answers name a key.
+  new Permissions(call).require({ action: "ListBucketVersions", key: "" });
   if (plan.kind === "refused") throw new S3Error("NothingToSkip", plan.reason);
   const { skipped, next } = plan;
   await call.commit({ kind: "feed-ack", items: [next] });
