@@ -13,7 +13,7 @@ export const s3Skip = command({
   name: "s3 skip",
   summary: "Give up the change on which a webhook or a watched copy is stuck",
   details:
-    "It skips the subscriber's oldest waiting change, whose key `cairn s3 status` shows. The subscriber never gets that change, but gets the key's later ones.",
+    "It skips the subscriber's oldest waiting change, whose key `cairn s3 status` shows, or the refused keys that a copy's comparison has left over. The subscriber never gets that change, but gets the key's later ones.",
   args: [
     { name: "bucket", description: "the bucket that has the change" },
     { name: "name", description: "the name of the webhook or the subscription" },
@@ -37,10 +37,11 @@ export const s3Skip = command({
     const query = { "cairn-skip": name, ...(key !== undefined && { key }) };
     // The request is sent once, because a second one could skip the next change.
     const body = await client.bytes({ method: "POST", path: bucket, query });
-    const { type, event, key: skipped } = JSON.parse(fromUtf8(rejectHtmlBody(body)));
-    const what = skipped === "" ? event : `${event} of ${quoteIfUnsafe(skipped)}`;
+    const { type, event, key: skipped, count } = JSON.parse(fromUtf8(rejectHtmlBody(body)));
+    const change = skipped === "" ? event : `${event} of ${quoteIfUnsafe(skipped)}`;
+    const what = count > 1 ? `the ${count} keys that a comparison has left over` : change;
     await ctx.answer(
-      { bucket, name, type, event, key: skipped },
+      { bucket, name, type, event, key: skipped, count },
       `skipped ${what} for the ${type} ${quoteIfUnsafe(name)} of ${bucket}`,
     );
   },

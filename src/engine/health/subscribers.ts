@@ -29,7 +29,7 @@ export function subscriberProblems(subscribers: readonly SubscriberOverview[]): 
         fix:
           type === "webhook"
             ? `${key ? `mend the receiver, or give up that change with ${skip}; ` : ""}${FIX}`
-            : `start its \`s3 sync --watch\` and mend what that reports, or give it up with \`cairn s3 unwatch ${bucket} ${name}\``,
+            : `start its \`s3 sync --watch\` and mend what that reports, ${key ? `give up that key with ${skip}, ` : ""}or give it up with \`cairn s3 unwatch ${bucket} ${name}\``,
       };
     });
 }

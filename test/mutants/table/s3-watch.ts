@@ -15,7 +15,7 @@ const loss = (name: string, ...edits: Edit[]): Mutant =>
 
 export const watchMutants: readonly Mutant[] = [
   bug("cursor-passes-failure", "a refused key", [
-    "const { position } = «since» ?? this.reached;",
+    'name = "" } = «this.backlog.oldest()» ?? {};',
     "null",
   ]),
   bug("start-is-no-gap", "a first comparison", [
@@ -27,7 +27,7 @@ export const watchMutants: readonly Mutant[] = [
     "false",
   ]),
   bug("empty-source-deletes", "nothing is deleted", ["if («found > 0») for", "true"]),
-  bug("echo-followed", "a late echo", ["«!this.pair.marks.isEcho(name, change.via)»", "true"]),
+  bug("echo-followed", "a late echo", ["«this.pair.marks.isEcho(name, change.via)»", "false"]),
   bug("echo-compared", "a comparison spares", ["«each.key === key» && !each.via", "false"]),
   bug("unsent-deleted", "a comparison spares", [
     "if («this.isUnsent(name, has, evidence)») throw",
@@ -77,8 +77,12 @@ export const watchMutants: readonly Mutant[] = [
     "[history]",
   ]),
   siteBug("older-source-destroys", "put back", ["|| «rivalMs >= writtenMs»", "true"]),
+  siteBug("unfinished-comparison-skipped", "a comparison's refused keys", [
+    "return «isRefused» ? left.length",
+    "true",
+  ]),
   siteBug("dropped-name-forgotten", "more refused keys", [
-    "reduce(olderOf, «this.dropped» ??",
+    "reduce(olderOf, «this.dropped»)",
     "null",
   ]),
 ];

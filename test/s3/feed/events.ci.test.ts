@@ -165,11 +165,12 @@ test("a subscription's client learns that its stuck change was skipped", async (
   await send("PUT");
   for (const key of ["a", "bad", "c"]) await put(Bucket, key);
   const [, bad, c] = (await read()).changes;
-  const acknowledge = async () => (await send("POST", `&position=${bad.position}&failure=no`)).text;
-  expect(await acknowledge()).toContain(`x-cairn-position: ${bad.position}\r`);
+  const acknowledge = () => send("POST", `&position=${bad.position}&failure=no`);
+  await acknowledge();
+  expect((await read()).stored).toBe(bad.position);
   expect(await subscribersOf(Bucket)).toMatchObject([{ key: "bad", failure: "no" }]);
   expect((await live.run("s3", "skip", Bucket, "site", "bad")).stdout).toContain("skipped");
-  expect(await acknowledge()).toContain(`x-cairn-position: ${c.position}\r`);
+  await acknowledge();
   expect(await subscribersOf(Bucket)).toMatchObject([{ key: null, failure: null }]);
   expect(await read()).toMatchObject({ changes: [c], stored: c.position });
 });

@@ -288,6 +288,49 @@ test("more refused keys than the copy holds stop no other, and all arrive in the
   expect(await contents(b)).toEqual(await contents(a));
 });
 
+const skip = (site: Site, query = "") => site.user("POST", `?cairn-skip=to-west${query}`);
+const refusing = (method: string, path: string) => ({
+  turns: 0,
+  refuses: method === "PUT" && path.includes("/bad"),
+});
+
+test("a refused change is named by its key, and a skip gives up only that one", async () => {
+  using copy = await copied(["a"]);
+  const { a, b } = copy;
+  copy.kill();
+  copy.link = refusing;
+  for (const key of ["before", "bad1", "between", "bad2", "after"]) await put(a, key, key);
+  await restart(copy);
+  for (const key of ["bad1", "bad2"]) {
+    await until(() => a.lags[0].key === key);
+    expect((await skip(a, `&key=${key}`)).code).toBe("ok");
+  }
+  await settled(a);
+  copy.link = () => UP;
+  await turns(100);
+  expect([...b.etags.keys()]).toEqual(["a", "after", "before", "between"]);
+});
+
+test("a comparison's refused keys can be skipped, once it has tried all others", async () => {
+  const [a, b] = [new Site("east"), new Site("west")];
+  for (const key of ["bad1", "bad2", "good"]) await put(a, key, key);
+  using copy = new Copy(a, b);
+  copy.link = (method, path) =>
+    path === "west/good" ? { turns: 0, loses: "request" } : refusing(method, path);
+  await copy.start();
+  await told(copy, "compared");
+  await turns(50);
+  expect((await skip(a)).code).toBe("NothingToSkip");
+  copy.link = refusing;
+  await until(() => a.lags[0].key === "bad1");
+  expect(a.lags[0].failure).toBe("west/bad1: denied");
+  expect((await skip(a, "&key=bad1")).text).toContain("2 keys");
+  expect(JSON.parse(Buffer.from((await skip(a)).body).toString())).toMatchObject({ count: 2 });
+  await put(a, "later", "later");
+  await settled(a);
+  expect([...b.etags.keys()]).toEqual(["good", "later"]);
+});
+
 test("two clusters that pull with the same line each get a subscription, also if they start together", async () => {
   const [main, ...pullers] = ["main", "east", "west"].map((bucket) => new Site(bucket));
   const more = { isPulled: true, name: "sync-docs-12345678" };

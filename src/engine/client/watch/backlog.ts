@@ -49,13 +49,18 @@ export type BacklogDeps = {
   abort(error: unknown): void;
 };
 
-/** The oldest checkpoint that a name still needs, and the oldest failure. */
-type Oldest = { readonly since: Checkpoint | null; readonly error: EngineError | null };
+/** The name that needs the oldest checkpoint. Of several, it is one that has failed. */
+type Oldest = {
+  readonly name: string;
+  readonly since: Checkpoint;
+  readonly error: EngineError | null;
+};
 
-const olderOf = ({ since, error }: Oldest, job: Job): Oldest => ({
-  since: since !== null && since.order <= job.covered.since.order ? since : job.covered.since,
-  error: error ?? job.error,
-});
+function olderOf(oldest: Oldest | null, [name, { covered, error }]: [string, Job]): Oldest {
+  const lead = oldest === null ? 1 : oldest.since.order - covered.since.order;
+  const isOlder = lead > 0 || (lead === 0 && oldest?.error === null);
+  return oldest === null || isOlder ? { name, since: covered.since, error } : oldest;
+}
 
 export class Backlog {
   private readonly deps: BacklogDeps;
@@ -64,19 +69,23 @@ export class Backlog {
   /** The names that wait for their next attempt after a refusal, oldest first. */
   private readonly refused = new Set<string>();
   /** The refused names that have made room. They hold the cursor, and so come again when the copy starts over. */
-  private dropped: (Oldest & { readonly count: number }) | null = null;
+  private dropped: Oldest | null = null;
+  droppedCount = 0;
   private shrunk = Promise.withResolvers<void>();
 
   constructor(deps: BacklogDeps) {
     this.deps = deps;
   }
 
-  oldest(): Oldest {
-    return this.jobs.values().reduce(olderOf, this.dropped ?? { since: null, error: null });
+  oldest(): Oldest | null {
+    return this.jobs.entries().reduce(olderOf, this.dropped);
   }
 
-  get droppedCount(): number {
-    return this.dropped?.count ?? 0;
+  /** The number of names that came by this checkpoint and are not done, or null unless all of them are refused. */
+  refusedCountBy({ order }: Checkpoint): number | null {
+    const left = [...this.jobs.values()].filter(({ covered }) => covered.since.order <= order);
+    const isRefused = left.every(({ error }) => error !== null && !isTransient(error));
+    return isRefused ? left.length + this.droppedCount : null;
   }
 
   /** The number of names that are held, and whether each of them has failed. */
@@ -114,8 +123,8 @@ export class Backlog {
     const [name] = this.refused;
     const job = name === undefined ? undefined : this.jobs.get(name);
     if (name === undefined || job === undefined) return false;
-    const before = this.dropped ?? { since: null, error: null };
-    this.dropped = { ...olderOf(before, job), count: this.droppedCount + 1 };
+    this.dropped = olderOf(this.dropped, [name, job]);
+    this.droppedCount++;
     this.refused.delete(name);
     this.jobs.delete(name);
     return true;

@@ -61,6 +61,8 @@ export class Follower {
   private readonly backlog: Backlog;
   /** Every change before this is done, or is in the backlog. */
   private reached: Checkpoint = { order: 0, position: null };
+  /** The position after each comparison that has put all its names into the backlog, by its checkpoint. */
+  private readonly comparisonEnds = new WeakMap<Checkpoint, string>();
   private isComparing = false;
   private failure: EngineError | null = null;
   private saved = "";
@@ -93,14 +95,19 @@ export class Follower {
     if (!this.plan.signal.aborted) throw signal.reason;
   }
 
-  /** Stores the cursor and the oldest failure, if they have changed. */
+  /** Stores the cursor and its failure, if they have changed. Throws StartOver if the operator has skipped that failure. */
   async acknowledge(): Promise<void> {
-    const { since, error } = this.backlog.oldest();
-    const { position } = since ?? this.reached;
+    const { subscription, source } = this.tie;
+    const { since = this.reached, error = null, name = "" } = this.backlog.oldest() ?? {};
     const failure = (this.failure ?? error)?.message ?? "";
-    if (this.saved === position + failure) return;
-    await this.tie.subscription.acknowledge(position, failure);
-    this.saved = position + failure;
+    const position = this.comparisonEnds.get(since);
+    const count = position && failure !== "" && this.backlog.refusedCountBy(since);
+    const left = count ? { count, key: source.prefix + name, position } : null;
+    const state = JSON.stringify([since.position, failure, left]);
+    if (this.saved !== state) await subscription.acknowledge(since.position, failure, left);
+    this.saved = state;
+    if (error === null || since.position === null) return;
+    if (await subscription.isSkipped(since.position, this.reached.position)) throw new StartOver();
   }
 
   private async every(periodMs: number, work: () => Promise<void>): Promise<void> {
@@ -143,17 +150,22 @@ export class Follower {
 
   private async takePage(): Promise<void> {
     const { subscription, source } = this.tie;
-    const since = this.reached;
-    const { changes, hasGap, position } = await subscription.read(since.position);
-    if (hasGap) await this.compare(since);
-    for (const change of changes) {
+    const { order, position: from } = this.reached;
+    const { changes, hasGap, position, stored } = await subscription.read(from);
+    const start = { order, position: from ?? stored ?? null };
+    if (hasGap) await this.compare(start);
+    for (const [at, change] of changes.entries()) {
       const name = change.key.slice(source.prefix.length);
       const isWatched = change.key.startsWith(source.prefix) && this.filter.accepts(name);
-      if (isWatched && !this.pair.marks.isEcho(name, change.via))
-        await this.backlog.add(name, { since, ...evidenceOf(change) });
+      if (!isWatched || this.pair.marks.isEcho(name, change.via)) continue;
+      // The cursor waits just before a failing change, so that `status` and a skip mean that one.
+      const isPlaced = !hasGap && change.position !== undefined;
+      const since = isPlaced ? { order: order + at, position: change.position } : start;
+      await this.backlog.add(name, { since, ...evidenceOf(change) });
     }
+    if (hasGap) this.comparisonEnds.set(start, position);
     this.isComparing = false;
-    this.reached = { order: since.order + 1, position };
+    this.reached = { order: order + changes.length + 1, position };
   }
 
   /** Puts every name into the backlog. Those that only the target has come last, after both listings have ended. */

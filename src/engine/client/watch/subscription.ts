@@ -14,7 +14,12 @@ type CopyPurpose = NonNullable<Subscriber["copy"]>;
 
 export type FeedChange = Pick<NumberedChange, "key" | "etag" | "timeMs" | "replaced"> & {
   readonly via: readonly string[];
+  /** The position just before it. */
+  readonly position?: string;
 };
+
+/** The refused keys of a comparison: their number, the first, and the position after that comparison. */
+export type LeftKeys = { readonly count: number; readonly key: string; readonly position: string };
 
 export type ChangePage = {
   readonly changes: readonly FeedChange[];
@@ -22,7 +27,8 @@ export type ChangePage = {
   readonly hasGap: boolean;
   /** The position after this page. */
   readonly position: string;
-  /** What the subscription is for. A source of 0.7.0 does not say. */
+  /** The stored cursor, and what the subscription is for. A source of 0.7.0 says neither. */
+  readonly stored?: string;
   readonly copy?: CopyPurpose;
 };
 
@@ -66,11 +72,23 @@ export class Subscription {
     return pageIn(await this.send("GET", query, 1_000 * WAIT_S));
   }
 
+  /** Whether a skip has moved the stored cursor past `position`. The copy has read up to `reached`. */
+  async isSkipped(position: string, reached: string | null): Promise<boolean> {
+    const { stored = position } = pageIn(await this.send("GET", { from: reached }));
+    const [[id, seq], [storedId, storedSeq]] = [position.split("-"), stored.split("-")];
+    return storedId === id && Number(storedSeq) > Number(seq);
+  }
+
   /** Stores the cursor, unless `position` is null, and the reason why it is held up. */
-  async acknowledge(position: string | null, failure: string): Promise<void> {
+  async acknowledge(
+    position: string | null,
+    failure: string,
+    left: LeftKeys | null,
+  ): Promise<void> {
     await this.send("POST", {
       position,
       failure: failure.slice(0, FAILURE_LENGTH_MAX).toWellFormed(),
+      ...(left && { left: String(left.count), key: left.key, "skip-to": left.position }),
     });
   }
 

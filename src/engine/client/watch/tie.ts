@@ -72,7 +72,7 @@ export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
     terms: Bun.SHA256.hash(JSON.stringify([identity, plan.terms]), "hex"),
   };
   // An empty target may have replaced the one that the cursor describes. Other terms reset the cursor.
-  if (isNewTarget || (await firstKeyOf(target)) === null)
+  if (isNewTarget || (before === null && (await firstKeyOf(target)) === null))
     await subscription.take({ ...purpose, terms: "reset" });
   await subscription.take(purpose);
   const isFirst = stored === null && before === null;

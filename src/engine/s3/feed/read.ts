@@ -3,6 +3,7 @@
  */
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes } from "../metadata/schema.ts";
+import { parseFailure } from "./failure.ts";
 import {
   type Change,
   changeRow,
@@ -94,7 +95,7 @@ export type SubscriberLag = {
   /** The changes that were dropped before it got them, and of which it has not been told yet. */
   readonly missed: number;
   readonly failure: string | null;
-  /** The key of the oldest waiting change, if the subscriber is failing and that is no gap. */
+  /** The key on which a failing subscriber is stuck, if that is known. */
   readonly key: string | null;
 };
 
@@ -107,9 +108,10 @@ export function subscriberLags(rows: S3Rows): SubscriberLag[] {
       const oldest = rows.get(feedKeys.change(feed, from), changeRow);
       const waitsSinceMs = oldest?.timeMs ?? null;
       const isStuck = failure !== "" && from === cursor && oldest?.event !== START_EVENT;
-      const key = (isStuck && oldest?.key) || null;
+      const { reason, leftover } = parseFailure(failure);
+      const key = leftover === null ? (isStuck && oldest?.key) || null : leftover.key;
       const counts = { backlog: count - from, missed: from - cursor };
-      return { bucket, type, name, ...counts, waitsSinceMs, failure: failure || null, key };
+      return { bucket, type, name, ...counts, waitsSinceMs, failure: reason || null, key };
     },
   );
   const sinceMs = (lag: SubscriberLag): number =>

@@ -34,6 +34,7 @@ export const RULES_MAX = 100;
 export const RULE_EVENTS_MAX = 64;
 export const RULE_ID_BYTES_MAX = 255;
 export const FAILURE_LENGTH_MAX = 100;
+export const FAILURE_BYTES_MAX = 4 * FAILURE_LENGTH_MAX;
 export const PLACE_COUNT_MAX = 8;
 
 /** The places that a change has come through, if a copy made it. See `copies.ts`. */
@@ -91,7 +92,7 @@ export const subscriberName = text(128);
 export const subscriberRef = { type: subscriberKind, feed: u53, name: subscriberName, id: u53 };
 export type SubscriberRef = Infer<typeof subscriberRef>;
 /** A subscriber has every change before `cursor`. `failure` says why it did not take the next one. */
-export const progressFields = { cursor: u53, failure: text(4 * FAILURE_LENGTH_MAX) };
+export const progressFields = { cursor: u53, failure: text(FAILURE_BYTES_MAX) };
 /**
  * What a subscription of `s3 sync --watch` is for. It copies the keys below `prefix` to the bucket with the
  * identity `target`. `terms` stands for its other options, and `reader` for the process that runs it.

@@ -1,13 +1,22 @@
 /**
  * Decides what `cairn s3 skip` gives up: the one change at the cursor of a subscriber that fails on it.
- * A cursor cannot pass a later change without passing that one too.
+ * A cursor cannot pass a later change without passing that one too. Of a copy's comparison, it gives up
+ * the keys that are left over.
  */
+import { pluralized } from "../../base/text.ts";
 import type { S3Rows } from "../metadata/rows.ts";
+import { type Leftover, parseFailure } from "./failure.ts";
 import { changeAt, GAP_EVENT, type NumberedChange, START_EVENT, subscribersIn } from "./read.ts";
 import type { Subscriber } from "./schema.ts";
 
 export type Skip =
-  | { readonly kind: "skip"; readonly skipped: NumberedChange; readonly next: Subscriber }
+  | {
+      readonly kind: "skip";
+      readonly skipped: Pick<NumberedChange, "event" | "key">;
+      /** The number of keys that are given up. */
+      readonly count: number;
+      readonly next: Subscriber;
+    }
   | { readonly kind: "unknown" }
   | { readonly kind: "refused"; readonly reason: string };
 
@@ -19,10 +28,12 @@ export function planSkip(rows: S3Rows, feed: number, name: string, key: string |
   const stuck = named.find(({ failure }) => failure !== "");
   const skipped = stuck && changeAt(rows, feed, stuck.cursor);
   if (!stuck || !skipped) return { kind: "refused", reason: "It is not failing on any change." };
+  const { leftover } = parseFailure(stuck.failure);
+  if (leftover !== null) return planLeftoverSkip(stuck, leftover, key);
   const isGap = [GAP_EVENT, START_EVENT].includes(skipped.event);
   if (isGap && stuck.type === "subscription") {
     const reason =
-      "Its comparison of all objects is unfinished, and cannot be skipped. Mend what the copy reports, or start it with --exclude.";
+      "Its comparison has yet to try some keys, or they fail for a passing reason. Let the copy run until it only reports refusals.";
     return { kind: "refused", reason };
   }
   if (key !== null && (isGap || key !== skipped.key)) {
@@ -30,5 +41,17 @@ export function planSkip(rows: S3Rows, feed: number, name: string, key: string |
     const reason = `Only its oldest waiting change can be skipped, which is ${oldest}.`;
     return { kind: "refused", reason };
   }
-  return { kind: "skip", skipped, next: { ...stuck, cursor: skipped.seq + 1, failure: "" } };
+  const next = { ...stuck, cursor: skipped.seq + 1, failure: "" };
+  return { kind: "skip", skipped, count: 1, next };
+}
+
+function planLeftoverSkip(stuck: Subscriber, leftover: Leftover, key: string | null): Skip {
+  const { count, cursor } = leftover;
+  if (key !== null && (count > 1 || key !== leftover.key)) {
+    const first = leftover.key === null ? "" : `, beginning with ${JSON.stringify(leftover.key)}`;
+    const reason = `Its comparison has left ${pluralized(count, "key")} over${first}. Name no key to skip all that is left.`;
+    return { kind: "refused", reason };
+  }
+  const skipped = { event: GAP_EVENT, key: leftover.key ?? "" };
+  return { kind: "skip", skipped, count, next: { ...stuck, cursor, failure: "" } };
 }

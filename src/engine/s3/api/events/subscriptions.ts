@@ -5,6 +5,7 @@
 
 import { utf8 } from "../../../base/bytes.ts";
 import { toPromise } from "../../../host/task.ts";
+import { type Leftover, storedFailure } from "../../feed/failure.ts";
 import {
   changesFrom,
   feedOf,
@@ -24,8 +25,6 @@ import { parseS3Count, type S3Response } from "../request.ts";
 import { refreshCall, visibleChanges } from "./reader.ts";
 
 const WAIT_S_MAX = 30;
-/** The header that answers an acknowledgement with the stored position, which a skip may have moved. */
-const POSITION_HEADER = "x-cairn-position";
 
 /** The position just before the change `seq`. */
 const positionOf = ({ id }: Subscriber, seq: number): string => `${id}-${seq}`;
@@ -127,6 +126,12 @@ export async function readSubscription(call: S3Call): Promise<S3Response> {
   }
 }
 
+function leftoverIn(call: S3Call, subscriber: Subscriber): Leftover | null {
+  const count = parseS3Count("left", call.query.get("left"));
+  const cursor = seqAt(call, subscriber, call.query.get("skip-to") ?? "");
+  return count && cursor !== null ? { count, cursor, key: call.query.get("key") ?? null } : null;
+}
+
 /** Moves the cursor to a `position` that a read has given, if any, and records the client's `failure`. */
 export async function acknowledge(call: S3Call): Promise<S3Response> {
   const subscriber = subscriptionOf(call);
@@ -137,15 +142,15 @@ export async function acknowledge(call: S3Call): Promise<S3Response> {
       "InvalidArgument",
       "The position is not one of this subscription. Read again.",
     );
-  const failure = (call.query.get("failure") ?? "")
+  const reason = (call.query.get("failure") ?? "")
     .replace(/[\p{Cc}\p{Bidi_Control}]/gu, "?")
     .slice(0, FAILURE_LENGTH_MAX)
     .toWellFormed();
+  const failure = storedFailure(reason, reason === "" ? null : leftoverIn(call, subscriber));
   // The failure at a skipped position must not pass for one of the next change, which a skip would drop.
   const item = { ...subscriber, cursor, failure: cursor < subscriber.cursor ? "" : failure };
   await call.commit({ kind: "feed-ack", items: [item] });
-  const stored = positionOf(subscriber, Math.max(subscriber.cursor, cursor));
-  return { status: 204, headers: { [POSITION_HEADER]: stored } };
+  return NO_CONTENT();
 }
 
 /** Moves the cursor of a failing webhook or subscription past its oldest change, and answers with that. */
@@ -160,7 +165,7 @@ export async function skipChange(call: S3Call): Promise<S3Response> {
   // Both answers name a key.
   new Permissions(call).require({ action: "ListBucketVersions", key: "" });
   if (plan.kind === "refused") throw new S3Error("NothingToSkip", plan.reason);
-  const { skipped, next } = plan;
+  const { skipped, count, next } = plan;
   await call.commit({ kind: "feed-ack", items: [next] });
-  return jsonResponse({ type: next.type, event: skipped.event, key: skipped.key });
+  return jsonResponse({ type: next.type, event: skipped.event, key: skipped.key, count });
 }

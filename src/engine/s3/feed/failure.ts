@@ -1,0 +1,33 @@
+/**
+ * A subscriber's `failure` as it is stored: its reason, and what a copy's comparison has left over.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import { FAILURE_BYTES_MAX } from "./schema.ts";
+
+/** No reason has this character. */
+const SEPARATOR = "\t";
+
+/** The keys that are still refused after a comparison has tried all. A skip gives them up and moves to `cursor`. */
+export type Leftover = {
+  readonly count: number;
+  readonly cursor: number;
+  /** The first of them, or null if it is too long to be stored. */
+  readonly key: string | null;
+};
+
+export function storedFailure(reason: string, leftover: Leftover | null): string {
+  if (leftover === null) return reason;
+  const start = [reason, leftover.count, leftover.cursor, ""].join(SEPARATOR);
+  const whole = start + (leftover.key ?? "");
+  return utf8(whole).length <= FAILURE_BYTES_MAX ? whole : start;
+}
+
+export function parseFailure(stored: string): {
+  readonly reason: string;
+  readonly leftover: Leftover | null;
+} {
+  const [reason = "", count, cursor, ...key] = stored.split(SEPARATOR);
+  if (cursor === undefined) return { reason, leftover: null };
+  const leftover = { count: Number(count), cursor: Number(cursor) };
+  return { reason, leftover: { ...leftover, key: key.join(SEPARATOR) || null } };
+}
