@@ -228,6 +228,23 @@ describe("a download", () => {
     },
   );
 
+  test("is checked by a CRC64NVME of the whole object, but not by a checksum of checksums", async () => {
+    await using bench = await benchOf();
+    const put = (text: string, headers: object) =>
+      bench.from.objects.set("key", { parts: [Buffer.from(text)], isMultipart: true, headers });
+    // The check value of this CRC.
+    const whole = {
+      "x-amz-checksum-crc64nvme": "rosUhgp5mIg=",
+      "x-amz-checksum-type": "FULL_OBJECT",
+    };
+    for (const headers of [whole, { "x-amz-checksum-crc32": crc }]) {
+      put("123456789", headers);
+      expect(await bench.download("key")).toBe(bench.from.md5Of("key"));
+    }
+    put("123456780", whole);
+    await expect(bench.download("key")).rejects.toThrow("does not have the CRC64NVME");
+  });
+
   test("that breaks off goes on where it stopped, but not with another object", async () => {
     await using bench = await benchOf();
     const breaksFirst = ({ headers }: Seen, serve) => ({

@@ -20,8 +20,7 @@ import { partSizesOf, SourceObject } from "./source-object.ts";
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
 const PARALLEL_PART_COUNT = 4;
-/** An upload to this cluster that is larger gets a CRC32, so that its downloads need no MD5. */
-const UNSUMMED_BYTES_MAX = 1_024 * 1_024;
+/** By itself, Cairn gives an upload in parts a CRC64NVME, which is ten times slower to check. */
 const WHOLE_CRC = {
   [checksumHeaderOf("algorithm")]: "CRC32",
   [checksumHeaderOf("type")]: "FULL_OBJECT",
@@ -116,7 +115,7 @@ export class BucketSide implements Side {
     const parts = partsOf(content);
     const first: Uint8Array = (await parts.next()).value;
     const second = await parts.next();
-    const hasCrc = first.length > UNSUMMED_BYTES_MAX && !(client instanceof OtherStore);
+    const hasCrc = second.done !== true && !(client instanceof OtherStore);
     const put = async (body: Uint8Array, more: Partial<S3ClientRequest>): Promise<string> => {
       const headers = { ...more.headers, ...(hasCrc && crcHeaderOf(body)) };
       const etag = await putWithMd5(

@@ -5,7 +5,7 @@
 import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import { mapInOrder } from "../../base/in-order.ts";
-import { checksumHeaderOf, hasherOf } from "../../s3/api/body/checksums.ts";
+import { checksumHeaderOf, hasherOf, loadChecksums } from "../../s3/api/body/checksums.ts";
 import { PART_COUNT_MAX, type UploadTarget } from "../multipart.ts";
 import { OtherStore, unlessRefused } from "../other-store.ts";
 import { HttpRefusal, isTransient, type RetryPolicy, withRetries } from "../retry.ts";
@@ -22,6 +22,9 @@ import {
 /** S3's lower limit for each part but the last. */
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;
 const PARALLEL_HEAD_COUNT = 4;
+const CRCS = ["CRC32", "CRC32C", "CRC64NVME"] as const;
+
+let loadingChecksums: Promise<void> | undefined;
 
 export type RemoteObject = {
   readonly client: S3Client;
@@ -136,7 +139,7 @@ export class SourceObject {
 
   /** Yields the whole object. The last piece comes only after all of them have passed the check. */
   async *readChecked(): AsyncGenerator<Uint8Array> {
-    const check = this.crcCheck() ?? (await this.etagCheck());
+    const check = (await this.crcCheck()) ?? (await this.etagCheck());
     let held: Uint8Array | null = null;
     for await (const piece of this.read({ from: 0, to: this.size })) {
       check.update(piece);
@@ -147,20 +150,24 @@ export class SourceObject {
     if (held !== null) yield held;
   }
 
-  /** A CRC32 of the whole object, if it has one, costs far less than an MD5. */
-  private crcCheck(): Check | null {
-    const stored = this.head[checksumHeaderOf("CRC32")];
+  /** A CRC of the whole object, if it has one, costs less than an MD5. */
+  private async crcCheck(): Promise<Check | null> {
+    const name = CRCS.find((each) => checksumHeaderOf(each) in this.head);
     const type = this.head[checksumHeaderOf("type")];
     // Some stores do not mark the checksum of checksums that a multipart object has.
-    if (stored === undefined || (partCountOf(this.etag) > 0 && type !== "FULL_OBJECT")) return null;
-    const hasher = hasherOf("CRC32");
+    if (name === undefined || (partCountOf(this.etag) > 0 && type !== "FULL_OBJECT")) return null;
+    if (name !== "CRC32") {
+      loadingChecksums ??= loadChecksums();
+      await loadingChecksums;
+    }
+    const [stored, hasher] = [this.head[checksumHeaderOf(name)], hasherOf(name)];
     return {
       update: (piece) => hasher.update(piece),
       finish: async () => {
         if (hasher.digest().toBase64() !== stored)
           throw new DamageError(
             this.object.path,
-            `what was read does not have the CRC32 ${stored}`,
+            `what was read does not have the ${name} ${stored}`,
           );
       },
     };
