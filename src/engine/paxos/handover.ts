@@ -30,7 +30,7 @@ const BEHIND_COUNT_MAX = 256;
 
 /**
  * Handles the node's own request to step aside. It is answered once another member leads, if one
- * can, and the requests that this node's clients had open are answered.
+ * can, its followers know that it has resigned, and the requests that its clients had open are answered.
  */
 export function onStepAside(
   ctx: StepContext,
@@ -45,7 +45,7 @@ export function onStepAside(
   }
   state.pacing.demotedUntilMs = Math.max(state.pacing.demotedUntilMs, monotonicMs + forMs);
   if (state.handover === null) armTimer(ctx, HANDOVER_TIMER, roundTimeoutMs(ctx, HANDOVER_MS));
-  state.handover ??= { requestIds: [], offer: null };
+  state.handover ??= { requestIds: [], offer: null, unreleased: new Map() };
   state.handover.requestIds.push(id);
 }
 
@@ -63,7 +63,9 @@ export function advanceHandover(ctx: StepContext, handover: Handover): void {
   }
   const hasLeader = state.leader !== null;
   const mayGetLeader = (handover.offer?.successors.length ?? 0) > 0;
-  if (hasLeader ? !hasOpenRequests(state.clients) : !mayGetLeader) endHandover(ctx);
+  const awaitsFollowers = leading === null && handover.unreleased.size > 0;
+  const isAwaited = hasOpenRequests(state.clients) || awaitsFollowers;
+  if (hasLeader ? !isAwaited : !mayGetLeader) endHandover(ctx);
 }
 
 export function endHandover(ctx: StepContext): void {
@@ -103,7 +105,8 @@ function resign(
   // From here on this member serves no read under the ballot, so nobody needs its leases.
   becomeLooking(ctx);
   handover.offer = { ballot, successors, requestId: 0 };
-  offer(ctx, handover.offer);
+  const releases = offer(ctx, handover.offer);
+  for (const { id } of successors) handover.unreleased.set(id, releases.get(id) ?? 0);
   for (const { id, isForwarded } of state.clients.queue)
     if (isForwarded) refuse(ctx, id, "resigned", "a forwarded write is left to the next leader");
   setQueue(
@@ -112,11 +115,15 @@ function resign(
   );
 }
 
-/** Releases the followers' leases. The successor's comes last, so that the others are free to vote for it. */
-function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): void {
+/**
+ * Releases the followers' leases, and returns the IDs of those requests. The successor's comes last, so
+ * that the others are free to vote for it.
+ */
+function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): Map<NodeId, number> {
   const { state } = ctx;
   const [successor] = offered.successors;
-  if (successor === undefined) return;
+  const requestIds = new Map<NodeId, number>();
+  if (successor === undefined) return requestIds;
   mark(ctx, "paxos.hands-over", `hands the leadership to ${successor.id}`);
   expectSuccessor(ctx, successor.number);
   const release: RequestOf<"paxos.lease"> = {
@@ -128,8 +135,21 @@ function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): void 
     first: state.first,
     commitP99Us: successor.number,
   };
-  for (const { id } of otherVoters(state)) if (id !== successor.id) sendPaxos(ctx, id, release);
+  for (const { id } of otherVoters(state))
+    if (id !== successor.id) requestIds.set(id, sendPaxos(ctx, id, release));
   offered.requestId = sendPaxos(ctx, successor.id, release);
+  return requestIds.set(successor.id, offered.requestId);
+}
+
+/** Stops waiting for a follower that has answered its release, or a later request. `requestId` is null if its link was lost. */
+export function onReleaseAnswered(
+  { state: { handover } }: StepContext,
+  from: NodeId,
+  requestId: number | null,
+): void {
+  const awaitedId = handover?.unreleased.get(from);
+  if (awaitedId !== undefined && (requestId ?? awaitedId) >= awaitedId)
+    handover?.unreleased.delete(from);
 }
 
 /** Tries the next successor after one has refused. `requestId` is null if its link was lost. */

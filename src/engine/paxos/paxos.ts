@@ -62,6 +62,7 @@ import {
   endHandover,
   HANDOVER_TIMER,
   onLeaseRelease,
+  onReleaseAnswered,
   onStepAside,
   tryNextSuccessor,
 } from "./handover.ts";
@@ -348,7 +349,7 @@ function onMessage(ctx: StepContext, from: NodeId, requestId: number, body: Answ
     case "paxos.refused":
       return onRefused(ctx, from, requestId, body);
     case "paxos.noted":
-      return;
+      return onReleaseAnswered(ctx, from, requestId);
     default:
       return mark(ctx, "paxos.unheard", `${body.kind} from ${from} answers nothing`);
   }
@@ -362,6 +363,7 @@ function onRefused(
   body: AnswerOf<"paxos.refused">,
 ): void {
   onCallRefused(ctx, from, requestId, body.why);
+  onReleaseAnswered(ctx, from, requestId);
   tryNextSuccessor(ctx, from, requestId);
   onFetchRefused(ctx, from, requestId, body);
   onBeginAnswered(ctx, from, requestId);
@@ -492,6 +494,7 @@ function onLost(ctx: StepContext, peer: NodeId): void {
   if (peer === state.leader) onLeaderLost(ctx);
   state.leading?.pacing.inflights.delete(peer);
   onLinkLost(ctx, peer);
+  onReleaseAnswered(ctx, peer, null);
   tryNextSuccessor(ctx, peer, null);
   if (pacing.fetching?.peer === peer) pacing.fetching = null;
 }

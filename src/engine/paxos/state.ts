@@ -34,6 +34,11 @@ export type Handover = {
   readonly requestIds: number[];
   /** The leadership offer, set once this node has resigned. `requestId` went to the first of `successors`. */
   offer: { readonly ballot: Ballot; readonly successors: PaxosMember[]; requestId: number } | null;
+  /**
+   * The followers that have not yet answered the release of their lease, with the ID of that request.
+   * Until then, one may forward a write here, whose outcome it could not know if this node were gone.
+   */
+  readonly unreleased: Map<NodeId, number>;
 };
 
 /**
