@@ -30,6 +30,7 @@ import { auditSpeed } from "../test/s3/audit/speed-run.ts";
 import { feedSpeed } from "../test/s3/feed/speed-run.ts";
 import { runScale } from "../test/s3/scale-run.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
+import { runDetection } from "../test/sim/detection-run.ts";
 import { SAMPLES } from "../test/sim/samples.ts";
 import { travelExperiment, undoExperiment } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
@@ -107,6 +108,13 @@ const experiments: readonly Experiment[] = [
         Number(factor ?? NEW_SEEDS.factor),
         Number(first ?? randomInt(NEW_SEEDS.from, NEW_SEEDS.to)),
       ),
+  },
+  {
+    name: "detection",
+    description:
+      "how many deliberate bugs a fresh range of a landing's size catches (or: detection FIRST)",
+    run: ([first]) =>
+      outcomeOf(runDetection(Number(first ?? randomInt(NEW_SEEDS.from, NEW_SEEDS.to)))),
   },
   {
     name: "merge-seeds",

@@ -26,7 +26,10 @@ export const SUBJECTS: readonly (readonly [changed: RegExp, file: string])[] = [
     /^src\/engine\/(assembly|base|host|node|operations|paxos|store|sync|wire)\//,
     "test/interop/history.drill.test.ts",
   ],
-  [/^src\/engine\/sim\/|^fixtures\/scenarios\/(?!cli\/)/, "test/scenarios.long.test.ts"],
+  [
+    /^src\/engine\/(log|paxos|s3|sim|sync|volume)\/|^fixtures\/scenarios\/(?!cli\/)/,
+    "test/scenarios.long.test.ts",
+  ],
   [/^test\/mutants\//, "test/mutants/seeds.long.test.ts"],
   [/^test\/mutants\//, "test/mutants/tests.long.test.ts"],
   [/^fixtures\/tours\//, "test/repl/tours.long.test.ts"],

@@ -25,9 +25,10 @@ test("every file that a subject names is one of the ci tier", () => {
   expect(files).toEqual(expect.arrayContaining(SUBJECTS.map(([, file]) => file)));
 });
 
-test("a change of a protocol gets its seeds and its drill whatever they cost, and the quick files", () => {
+test("a change of a protocol gets the scenarios, its seeds and its drill whatever they cost, and the quick files", () => {
   const plan = planOf("src/engine/volume/owner/window.ts");
   expect(slowOf(plan).sort()).toEqual([
+    "test/scenarios.long.test.ts",
     "test/sim/node-seeds.ci.test.ts",
     "test/sim/volume-seeds.ci.test.ts",
     "test/volume/failover.drill.test.ts",

@@ -39,7 +39,7 @@ export function findCatch(
 }
 
 /** The name of the invariant that this seed breaks with the bug, or null. */
-function brokenBy(areas: readonly Area[], mutant: SeededBug, seed: number): string | null {
+export function brokenBy(areas: readonly Area[], mutant: SeededBug, seed: number): string | null {
   using _ = switchOn(mutant.name);
   const report = areas.find(({ name }) => name === mutant.area)?.runSeed?.(seed);
   if (report === undefined) throw new Error(`${mutant.name}: area ${mutant.area} has no seeds`);
