@@ -175,14 +175,15 @@ test.each([
   expect(stores.target.bodies).toContain("draft");
 });
 
-test("an older object that a restore has brought back replaces no newer copy", async () => {
+test("an older object that a restore has brought back keeps every newer copy", async () => {
   const stores = await imported();
   const backup = new Map(stores.source.objects);
   stores.source.write("ledger", "friday");
+  stores.source.write("an invoice", "invoice");
   await stores.import();
   stores.source.objects = backup;
-  expect(await stores.import()).toEqual([expect.stringContaining("--adopt")]);
-  expect(stores.target.bodies).toContain("friday");
+  expect(await stores.import()).toEqual([expect.stringMatching(/2 imported versions.*--adopt/)]);
+  expect(stores.target.bodies).toEqual(expect.arrayContaining(["friday", "invoice"]));
 });
 
 test("a denied setting is one difference, and neither stops the bucket nor exposes it", async () => {

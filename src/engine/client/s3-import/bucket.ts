@@ -54,7 +54,7 @@ export class BucketImporter {
     const { job, bucket } = this;
     await this.readBothSides();
     const source = new SourceBucket(this.origin, this.listingOf(job.source, this.wanted));
-    const isShared = await this.survey(this.objects(source));
+    const isShared = await this.survey(source);
     if (this.denied.size > 0) {
       const names = [...this.denied].join(", ");
       await job.report("difference", bucket, `the source's key may not read its ${names}`);
@@ -108,8 +108,9 @@ export class BucketImporter {
   }
 
   /** Counts the work. Returns whether the bucket in Cairn holds objects that are not the source's. */
-  private async survey(objects: ObjectImporter): Promise<boolean> {
+  private async survey(source: SourceBucket): Promise<boolean> {
     const { job, bucket } = this;
+    const [objects, wasRestored] = [this.objects(source), source.isRestored];
     const found = { keys: 0, writes: 0, bytes: 0, removals: 0, foreignKey: "" };
     const orphaned = { count: 0, key: "" };
     await forEachConcurrent(objects.keys(), PARALLEL_KEY_COUNT, async (histories) => {
@@ -122,6 +123,8 @@ export class BucketImporter {
       orphaned.count += orphans.length;
       if (orphans.length > 0) orphaned.key ||= histories.key;
     });
+    // The keys before the one that showed the restore were judged without knowing of it.
+    if (source.isRestored !== wasRestored) return this.survey(source);
     if (orphaned.count > 0) await job.report("difference", bucket, this.orphansText(orphaned));
     if (found.keys === 0 && found.removals > 0)
       throw new EngineError("S3_CONFLICT", "the source is empty, and its copies are not removed");

@@ -238,7 +238,8 @@ export class ObjectImporter {
     if (this.job.adopts) return true;
     const { source } = this.sides;
     if (!source.listing.hasVersions && versions.some((each) => isRolledBack(each, mark)))
-      return false;
+      source.isRestored = true;
+    if (source.isRestored) return false;
     return (
       isFrom(source.origin, source.createdMs, copy, mark) ||
       isFrom(source.origin, await source.existsSinceMs(), copy, mark)

@@ -44,6 +44,8 @@ export class SourceBucket {
   readonly listing: BucketListing;
   /** The creation date, or infinity if that is unknown. */
   readonly createdMs: number;
+  /** One of its objects is older than its copy, so what it lacks may be lost and not deleted. */
+  isRestored = false;
   private oldest: Promise<ListedVersion | null> | null = null;
 
   constructor(origin: Origin, listing: BucketListing) {
