@@ -56,7 +56,7 @@ export const watchMutants: readonly Mutant[] = [
     "",
   ]),
   siteBug("copies-from-any-bucket", "in the middle of a comparison", [
-    "if («said[0] !== identity || said[1] !== history»)",
+    "«!isSamePlace(place, { identity, history })»",
     "false",
   ]),
   siteBug("sent-elsewhere-ignored", "own objects are safe", [
@@ -68,7 +68,7 @@ export const watchMutants: readonly Mutant[] = [
     "false",
   ]),
   siteBug("restored-site-rolls-back-both", "copied both ways", [
-    "if («peer.history !== undefined» &&",
+    '«isReaderOfOther(copy?.reader ?? "", peer.history)»',
     "false",
   ]),
   siteBug("every-start-is-first", "the very first comparison", ['«origin !== "none"»', "false"]),

@@ -124,6 +124,18 @@ test.each(STORES)(
   },
 );
 
+test("another store that does not list its buckets is copied to, and not compared again and again", async () => {
+  using copy = await copied(["one"], "another store");
+  const { a, b } = copy;
+  copy.link = (_, path) => ({ turns: 0, loses: path === "" ? "request" : undefined });
+  await turns(100);
+  expect(copy.news.filter(({ kind }) => kind === "tied")).toHaveLength(1);
+  await restart(copy);
+  await put(a, "two", "two");
+  await settled(a);
+  expect([[...b.etags.keys()], copy.news.length]).toEqual([["one", "two"], 1]);
+});
+
 test("a restored target is filled again", async () => {
   using copy = await copied(["one"]);
   const { a, b } = copy;

@@ -135,3 +135,13 @@ function parseVersions(body: Uint8Array): XmlElement {
     .replaceAll("</DeleteMarker>", "</Version>");
   return parseXml(utf8(text), "ListVersionsResult");
 }
+
+/** The creation date of each bucket of a store, and the account that owns them. */
+export async function listBuckets(client: S3Client) {
+  const list = await client.xml({ method: "GET", path: "" }, "ListAllMyBucketsResult");
+  const buckets = list.child("Buckets")?.all("Bucket") ?? [];
+  const dates = new Map(
+    buckets.map((each) => [each.text("Name") ?? "", each.text("CreationDate") ?? null]),
+  );
+  return { dates, owner: list.child("Owner") };
+}

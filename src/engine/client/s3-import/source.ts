@@ -2,22 +2,16 @@
  * Asks the source which buckets it has, since when one has existed, and whether it is still the same.
  */
 import { EngineError } from "../../base/errors.ts";
-import { type BucketListing, type ListedVersion, listVersions } from "../copier/listing.ts";
+import {
+  type BucketListing,
+  type ListedVersion,
+  listBuckets,
+  listVersions,
+} from "../copier/listing.ts";
 import { unlessRefused } from "../other-store.ts";
 import { withRetries } from "../retry.ts";
 import type { S3Client } from "../s3.ts";
 import type { Origin } from "./origin.ts";
-
-const LIST_BUCKETS = { method: "GET", path: "" };
-
-async function listBuckets(client: S3Client) {
-  const list = await client.xml(LIST_BUCKETS, "ListAllMyBucketsResult");
-  const buckets = list.child("Buckets")?.all("Bucket") ?? [];
-  const dates = new Map(
-    buckets.map((each) => [each.text("Name") ?? "", each.text("CreationDate") ?? null]),
-  );
-  return { dates, owner: list.child("Owner") };
-}
 
 /** The buckets to import, which are all of the store at `url` unless some are named. */
 export async function originsOf(
@@ -29,7 +23,7 @@ export async function originsOf(
   const list = await (named.length === 0 ? listing : unlessRefused(listing));
   if (list === null && named.length === 0)
     throw new EngineError("USAGE", "a URL with {bucket} needs the names of the buckets");
-  const first = named.length === 0 ? LIST_BUCKETS : { method: "HEAD", path: named[0] ?? "" };
+  const first = { method: named.length === 0 ? "GET" : "HEAD", path: named[0] ?? "" };
   const { server } = await client.headersOf(first);
   // A proxy may replace the Server header, but MinIO also names itself as the owner.
   const isMinio = server === "MinIO" || list?.owner?.text("DisplayName") === "minio";

@@ -97,7 +97,7 @@ export class Marks {
    * they rename or edit an object, so in another store it also covers the name and the size.
    */
   private sealOf(name: string, head: Head): string[] {
-    const { history } = this.source;
+    const history = this.source.history ?? FIRST_HISTORY;
     const isCairn = this.target.identity !== null;
     if (isCairn && history === FIRST_HISTORY) return [];
     const sealed = isCairn ? [history] : [history, name, head["content-length"]];

@@ -5,12 +5,12 @@ import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import { BUCKET_HEADER, HISTORY_HEADER, PEER_HEADER } from "../../s3/feed/copies.ts";
 import type { BucketPrefix } from "../copier/bucket.ts";
-import { listVersions } from "../copier/listing.ts";
+import { listBuckets, listVersions } from "../copier/listing.ts";
 import type { RemoteObject } from "../copier/remote-copy.ts";
-import { OtherStore, unlessRefused } from "../other-store.ts";
+import { OtherStore } from "../other-store.ts";
 import type { S3Client } from "../s3.ts";
 
-/** The history of a cluster that was never restored, and of a store that does not tell its own. */
+/** The history of a cluster that was never restored. */
 export const FIRST_HISTORY = "0";
 
 export type Head = IncomingHttpHeaders;
@@ -19,8 +19,8 @@ export type PlaceAddress = BucketPrefix & { readonly client: S3Client };
 export type WatchedPlace = PlaceAddress & {
   /** The identity of the bucket, or null if its store is not Cairn. */
   readonly identity: string | null;
-  /** A text that changes when a Cairn is restored, or when another store's bucket is created again. */
-  readonly history: string;
+  /** A text that changes when a Cairn is restored, or when another store's bucket is created again. Null if unknown. */
+  readonly history: string | null;
 };
 
 /** Ends what a copy is doing, so that it looks at both buckets again and goes on from the stored cursor. */
@@ -34,19 +34,25 @@ export async function openPlace({ client, bucket, prefix }: PlaceAddress): Promi
   });
   const identity = head[BUCKET_HEADER]?.toString() ?? null;
   const history = identity === null ? await creationOf(client, bucket) : head[HISTORY_HEADER];
-  return { client, bucket, prefix, identity, history: String(history ?? FIRST_HISTORY) };
+  return { client, bucket, prefix, identity, history: history?.toString() ?? null };
 }
 
+/** The bucket's creation date, or null. A copy must work where the store's root is refused, or is a web page. */
 async function creationOf(client: S3Client, bucket: string): Promise<string | null> {
   if (client instanceof OtherStore && client.url.includes("{bucket}")) return null;
-  const request = { method: "GET", path: "" };
-  const list = await unlessRefused(client.xml(request, "ListAllMyBucketsResult"));
-  const buckets = list?.child("Buckets")?.all("Bucket");
-  return buckets?.find((each) => each.text("Name") === bucket)?.text("CreationDate") ?? null;
+  try {
+    return (await listBuckets(client)).dates.get(bucket) ?? null;
+  } catch (error) {
+    if (error instanceof EngineError) return null;
+    throw error;
+  }
 }
 
-export const isSamePlace = (one: WatchedPlace, other: WatchedPlace): boolean =>
-  one.identity === other.identity && one.history === other.history;
+type Identity = Pick<WatchedPlace, "identity" | "history">;
+
+export const isSamePlace = (one: Identity, other: Identity): boolean =>
+  one.identity === other.identity &&
+  (one.history === other.history || one.history === null || other.history === null);
 
 /** Throws StartOver if the place has been rebuilt or restored since it was opened. */
 export async function mustBeUnchanged(place: WatchedPlace): Promise<void> {
@@ -54,9 +60,10 @@ export async function mustBeUnchanged(place: WatchedPlace): Promise<void> {
 }
 
 /** The same check, on the response to a read of an object. */
-export function mustComeFrom({ identity, history }: WatchedPlace, head: Head): void {
-  const said = [head[BUCKET_HEADER] ?? identity, head[HISTORY_HEADER] ?? history];
-  if (said[0] !== identity || said[1] !== history) throw new StartOver();
+export function mustComeFrom(place: WatchedPlace, head: Head): void {
+  const identity = head[BUCKET_HEADER]?.toString() ?? place.identity;
+  const history = head[HISTORY_HEADER]?.toString() ?? null;
+  if (!isSamePlace(place, { identity, history })) throw new StartOver();
 }
 
 export const objectIn = ({ client, bucket, prefix }: PlaceAddress, name: string): RemoteObject => ({

@@ -51,7 +51,7 @@ export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
   for (const { client } of [source, target])
     client.commonHeaders = {
       [PEER_HEADER]: source.identity,
-      [HISTORY_HEADER]: source.history,
+      ...(source.history !== null && { [HISTORY_HEADER]: source.history }),
       "x-cairn-consistency": "linearizable",
     };
   const identity = target.identity ?? OTHER_STORE;

@@ -44,12 +44,13 @@ export const OTHER_STORE = "other";
 
 const tagOf = (history: string): string => Bun.SHA256.hash(history, "hex").slice(0, 12);
 
-/** The `reader` of a copy's subscription: the history of its target, and the ID of its process. */
-export const readerOf = (history: string, id: string): string => `${tagOf(history)}_${id}`;
+/** The `reader` of a copy's subscription: the history of its target if that is known, and the ID of its process. */
+export const readerOf = (history: string | null, id: string): string =>
+  history === null ? id : `${tagOf(history)}_${id}`;
 
-/** Whether a reader copied to another history of its target. One of 0.7.0 names none. */
-export const isReaderOfOther = (reader: string, history: string): boolean =>
-  reader.includes("_") && !reader.startsWith(tagOf(history));
+/** Whether a reader is known to have copied to another history of its target. */
+export const isReaderOfOther = (reader: string, history: string | null): boolean =>
+  history !== null && reader.includes("_") && !reader.startsWith(tagOf(history));
 
 /** The subscriptions of the copies that take this key to the bucket `peer`. */
 const copiesToward = (rows: S3Rows, { id }: Bucket, peer: string, key: string): Subscriber[] =>
@@ -74,14 +75,13 @@ export function isSentElsewhere(
 export function isUnsent(
   rows: S3Rows,
   bucket: Bucket,
-  peer: { readonly identity: string; readonly history: string | undefined },
+  peer: { readonly identity: string; readonly history: string | null },
   key: string,
   version: ObjectVersion,
 ): boolean {
   return copiesToward(rows, bucket, peer.identity, key).some(({ cursor, copy }) => {
     // What was sent before the peer was restored may be lost there.
-    if (peer.history !== undefined && isReaderOfOther(copy?.reader ?? "", peer.history))
-      return true;
+    if (isReaderOfOther(copy?.reader ?? "", peer.history)) return true;
     const next = rows.get(feedKeys.change(bucket.id, cursor), changeRow);
     if (next === null) return cursor < (feedOf(rows, bucket.id)?.first ?? 0);
     return [START_EVENT, GAP_EVENT].includes(next.event) || next.stamp <= version.stamp;

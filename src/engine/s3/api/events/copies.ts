@@ -44,7 +44,7 @@ export function objectHeadersForCopy(
 ): Record<string, string> | null {
   const identity = call.headers.get(PEER_HEADER);
   if (identity === undefined) return null;
-  const peer = { identity, history: call.headers.get(HISTORY_HEADER) };
+  const peer = { identity, history: call.headers.get(HISTORY_HEADER) ?? null };
   const { deps } = call.services.table;
   return deps.read((rows) => ({
     ...identityHeaders(rows, call.bucket),
