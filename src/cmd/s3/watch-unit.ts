@@ -10,13 +10,15 @@ import { quoteUnitWord } from "../node/unit.ts";
 import { subscriptionName, type WatchRequest } from "./watch.ts";
 
 const PATH_VARIABLES = [
+  "AWS_CONFIG_FILE",
+  "AWS_SHARED_CREDENTIALS_FILE",
   "CAIRN_CA",
   "CAIRN_CERT",
   "CAIRN_KEY",
   "NODE_EXTRA_CA_CERTS",
   "XDG_CONFIG_HOME",
 ];
-const PLAIN_VARIABLES = ["AWS_REGION", "AWS_DEFAULT_REGION"];
+const PLAIN_VARIABLES = ["AWS_REGION", "AWS_DEFAULT_REGION", "AWS_PROFILE"];
 const STORE_SECRETS = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const OWN_SECRETS = ["CAIRN_S3_KEY", "CAIRN_TOKEN"];
 
@@ -46,7 +48,11 @@ export async function printWatchUnit(
   const typed = isPath ? withValueReplaced(given, named, cluster) : given;
   const words = selfCommand(...typed.toSpliced(2, 0, ...added));
   const hasStore = places.from.store !== undefined || places.to.store !== undefined;
-  const secrets = [...(hasStore ? STORE_SECRETS : []), ...OWN_SECRETS.filter((each) => env[each])];
+  const hasProfile = Boolean(env["AWS_PROFILE"]) && !env["AWS_ACCESS_KEY_ID"];
+  const secrets = [
+    ...(hasStore && !hasProfile ? STORE_SECRETS : []),
+    ...OWN_SECRETS.filter((each) => env[each]),
+  ];
   const settings = [...PATH_VARIABLES, ...PLAIN_VARIABLES].flatMap((each) => {
     const value = env[each];
     if (!value) return [];

@@ -6,7 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import { BucketSide } from "../copier/bucket.ts";
 import { pairsOf } from "../copier/copier.ts";
 import type { NameFilter } from "../copier/filter.ts";
-import type { Clock, RetryPolicy } from "../retry.ts";
+import type { Clock } from "../retry.ts";
 import { Backlog, backoffMs, type Checkpoint, QUIET_FAILURE_COUNT } from "./backlog.ts";
 import type { Evidence, Stance } from "./fate.ts";
 import { withoutKept } from "./kept.ts";
@@ -43,8 +43,6 @@ export type WatchNews =
 export type FollowerPlan = Omit<PairPlan, "source" | "target" | "onConflict"> & {
   readonly filter: NameFilter;
   readonly clock: Clock;
-  /** The policy for the start, and for each page of a listing. */
-  readonly retry: RetryPolicy;
   /** The most names that are held at once. */
   readonly backlogCountMax: number;
   tell(news: WatchNews): void;

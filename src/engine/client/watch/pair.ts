@@ -11,9 +11,11 @@ import {
 } from "../../s3/feed/copies.ts";
 import { lockUpdates, putAttribute, tagUpdates } from "../copier/attributes.ts";
 import type { CopyPlan } from "../copier/copier.ts";
+import { partCountOf } from "../copier/digests.ts";
 import { copyBetweenStores, type RemoteObject } from "../copier/remote-copy.ts";
 import { ENCRYPTION, storedHeadersOf } from "../copier/server-copy.ts";
 import type { UploadTarget } from "../multipart.ts";
+import type { RetryPolicy } from "../retry.ts";
 import { type Evidence, fateOf, wasDeletedInTarget } from "./fate.ts";
 import { Kept } from "./kept.ts";
 import { MARK_METADATA, Marks, placeId, viaOf } from "./marks.ts";
@@ -39,6 +41,8 @@ export type PairPlan = Pick<CopyPlan, "keeps" | "deletesExtra" | "signal" | "rep
   Pick<UploadTarget, "headers"> & {
     readonly source: WatchedPlace;
     readonly target: WatchedPlace;
+    /** The policy for the start, for each page of a listing, and for each part of a large object. */
+    readonly retry: RetryPolicy;
     /** The ID of a new source that the operator wants the target to follow. */
     readonly acceptedSource: string | null;
     onConflict(conflict: Conflict): void;
@@ -176,6 +180,8 @@ export class Pair {
     const headers = { ...this.plan.headers };
     const { size, etag } = await copyBetweenStores(objectIn(source, name), {
       ...{ ...to, headers, conditions: conditionOf(target, has), signal, onBytes: () => {} },
+      // The backlog tries a whole object again, which is too much for one failed part.
+      ...(partCountOf(wants.etag ?? "") > 1 && { retry: this.plan.retry }),
       beforeWrite: async (head) => {
         mustComeFrom(source, head);
         // The target's object has not been judged against any other data.
