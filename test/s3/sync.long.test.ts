@@ -123,7 +123,7 @@ test("an object of several parts is compared by content, in both directions", as
   expect(await ok("cairn s3 sync s3://parts big")).toContain("1 unchanged");
 });
 
-test("a copy that encrypts keeps the ETag and the CRC32 of the upload, and so is made once", async () => {
+test("a copy that encrypts keeps the ETag and the checksum of the upload, and so is made once", async () => {
   writeFileSync(inWork("video"), Buffer.alloc(17 * MIB, "frame"));
   await ok("cairn s3 mb videos; cairn s3 cp video s3://videos/plain/");
   const line = "cairn s3 sync s3://videos/plain s3://videos/safe --sse AES256";
@@ -131,8 +131,9 @@ test("a copy that encrypts keeps the ETag and the CRC32 of the upload, and so is
   expect(await ok(line)).toContain("0 files copied");
   const head = JSON.parse(await ok("cairn s3 head videos/safe/video --json"));
   expect(head["x-amz-server-side-encryption"]).toBe("AES256");
-  const crc = Buffer.from(head["x-amz-checksum-crc32"], "base64").readUint32BE();
-  expect(crc).toBe(Bun.hash.crc32(readFileSync(inWork("video"))));
+  const plain = JSON.parse(await ok("cairn s3 head videos/plain/video --json"));
+  expect(plain["x-amz-checksum-crc64nvme"]).toHaveLength(12);
+  expect(head["x-amz-checksum-crc64nvme"]).toBe(plain["x-amz-checksum-crc64nvme"]);
   await ok("cairn s3 cat videos/safe/video | cmp - video");
 });
 

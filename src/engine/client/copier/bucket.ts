@@ -4,13 +4,12 @@
 
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { checksumHeaderOf } from "../../s3/api/body/checksums.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { OtherStore } from "../other-store.ts";
 import { type RetryPolicy, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
-import { crcHeaderOf, putWithMd5 } from "./digests.ts";
+import { putWithMd5 } from "./digests.ts";
 import type { NameFilter } from "./filter.ts";
 import { listVersions } from "./listing.ts";
 import { copyBetweenStores } from "./remote-copy.ts";
@@ -20,11 +19,6 @@ import { partSizesOf, SourceObject } from "./source-object.ts";
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
 const PARALLEL_PART_COUNT = 4;
-/** By itself, Cairn gives an upload in parts a CRC64NVME, which is ten times slower to check. */
-const WHOLE_CRC = {
-  [checksumHeaderOf("algorithm")]: "CRC32",
-  [checksumHeaderOf("type")]: "FULL_OBJECT",
-};
 const UNKNOWN_TYPE = "application/octet-stream";
 
 /** `prefix` is empty or ends in a slash. */
@@ -115,14 +109,8 @@ export class BucketSide implements Side {
     const parts = partsOf(content);
     const first: Uint8Array = (await parts.next()).value;
     const second = await parts.next();
-    const hasCrc = second.done !== true && !(client instanceof OtherStore);
     const put = async (body: Uint8Array, more: Partial<S3ClientRequest>): Promise<string> => {
-      const headers = { ...more.headers, ...(hasCrc && crcHeaderOf(body)) };
-      const etag = await putWithMd5(
-        client,
-        { ...more, path, headers, body },
-        Bun.MD5.hash(body, "hex"),
-      );
+      const etag = await putWithMd5(client, { ...more, path, body }, Bun.MD5.hash(body, "hex"));
       size += body.length;
       onBytes(body.length);
       return etag;
@@ -133,7 +121,7 @@ export class BucketSide implements Side {
     }
     const putPart = (body: Uint8Array, query: Record<string, string>): Promise<string> =>
       put(body, { query });
-    const upload = { ...target, headers: { ...headers, ...(hasCrc && WHOLE_CRC) } };
+    const upload = { ...target, headers };
     const etag = second.done
       ? await withRetries(retry, () => put(first, { headers: { ...headers, ...conditions } }))
       : await uploadInParts(client, upload, all(), putPart, { parallelCount: PARALLEL_PART_COUNT });

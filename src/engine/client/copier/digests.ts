@@ -4,7 +4,6 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
-import { checksumHeaderOf, hasherOf } from "../../s3/api/body/checksums.ts";
 import type { S3Client, S3ClientRequest } from "../s3.ts";
 
 export const ENCRYPTION = "x-amz-server-side-encryption";
@@ -32,12 +31,6 @@ export function matchesEtag(md5s: readonly (string | null)[], etag: string): boo
   if (!md5s.every((md5) => md5 !== null)) return false;
   if (partCountOf(etag) === 0) return md5s.length === 1 && md5s[0] === md5In(etag);
   return multipartEtagOf(md5s) === `"${etag.replaceAll('"', "").toLowerCase()}"`;
-}
-
-export function crcHeaderOf(body: Uint8Array): Record<string, string> {
-  const hasher = hasherOf("CRC32");
-  hasher.update(body);
-  return { [checksumHeaderOf("CRC32")]: hasher.digest().toBase64() };
 }
 
 /** Computes the MD5 of each part of a stream. The last part takes all that is left. */
