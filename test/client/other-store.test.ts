@@ -5,6 +5,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { hasBucket } from "../../src/cmd/s3/places.ts";
+import { tagUpdates } from "../../src/engine/client/copier/attributes.ts";
 import { isSameBucket, OtherStore, originInRegion } from "../../src/engine/client/other-store.ts";
 import { resolveAccess } from "../../src/engine/client/store-access.ts";
 import { refusal, SmallStore } from "./small-store.ts";
@@ -185,4 +186,42 @@ aws_session_token = token
     expect(() => accessWith({ AWS_PROFILE: "typo" })).toThrow('"typo" does not exist');
     expect(() => accessWith({ AWS_PROFILE: "role" })).toThrow("export-credentials");
   });
+});
+
+describe("a key that is no plain path", () => {
+  const KEYS = ["x//y", "p\\q", "a/./b", "a/..", "/lead"];
+  const writes = (store: SmallStore) => store.seen.filter(({ method }) => method !== "HEAD");
+
+  test("is neither written nor deleted in a store that would take it for another", async () => {
+    await using store = await SmallStore.start();
+    store.intercept = () => ({ headers: { etag: '"folder"' } });
+    const client = store.client();
+    for (const method of ["PUT", "DELETE"])
+      for (const key of KEYS)
+        await expect(client.headersOf({ method, path: `docs/${key}` })).rejects.toThrow(
+          "would change another object",
+        );
+    expect(writes(store)).toEqual([]);
+    await client.headersOf({ method: "PUT", path: "docs/.plain/..key/" });
+  });
+
+  test("is written to a store that keeps it", async () => {
+    await using store = await SmallStore.start();
+    store.intercept = ({ method }) => ({ status: method === "HEAD" ? 404 : 200 });
+    const client = store.client();
+    for (const key of KEYS) await client.headersOf({ method: "PUT", path: `docs/${key}` });
+    expect(writes(store)).toHaveLength(KEYS.length);
+  });
+});
+
+test("a copy in a store without tags needs no update of them", async () => {
+  await using store = await SmallStore.start();
+  const tags = "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
+  let status = 501;
+  store.intercept = ({ key }) => (key === "from" ? { body: tags } : refusal(status, "No"));
+  const [from, to] = ["from", "to"].map((key) => ({ client: store.client(), path: `docs/${key}` }));
+  const copied = { from, to, wants: { "x-amz-tagging-count": "1" }, has: {} };
+  expect(await tagUpdates(copied)).toEqual([]);
+  status = 403;
+  await expect(tagUpdates(copied)).rejects.toThrow("No");
 });

@@ -64,7 +64,8 @@ function newSourceLines({ from, to }: WatchedLine, sourceId: string): string[] {
   const [source, target] = [argumentOf(from), argumentOf(to)];
   return [
     `warning: ${target} holds objects that came from another bucket than ${source}, as after a rebuild; they stay as they are`,
-    `to bring them to the source, run \`cairn s3 sync ${target} ${source} --no-overwrite\`; this copy then goes on by itself`,
+    `to bring them to the source, run \`cairn s3 sync ${target} ${source} --no-overwrite\`; this copy then goes on by itself, except with keys that both have`,
+    "to let the target's objects win there too, leave out --no-overwrite",
     `to let the target follow the source where they still differ, run this copy with --new-source ${sourceId}; what makes way is kept in ${argumentOf(to, KEPT_FOLDER)}`,
   ];
 }

@@ -30,6 +30,9 @@ const proxyAgents = new Map<string, Agent>();
 /** What the target of a backup or a log has beyond a URL. Its requests follow the proxy settings. */
 export type TargetSettings = Partial<S3Access> & { readonly name: string };
 
+/** Whether a store that keeps keys as paths of files would change this one, or refuse it. */
+export const isOddKey = (key: string): boolean => /^\/|\/\/|\\|(^|\/)\.\.?(\/|$)/.test(key);
+
 /** The origin that serves a region, if it is not the same for all. */
 export const originInRegion = (origin: string, region: string): string =>
   origin.replace(AWS_HOST, `s3$1.${region}$2`);
@@ -42,6 +45,7 @@ export class OtherStore extends S3Client {
   private readonly store: StoreAccess;
   private readonly followsProxy: boolean;
   private keepsLeadingSlash: boolean | null = null;
+  private keepsKeysAsPaths: boolean | null = null;
 
   /** `bucket` replaces `{bucket}` in the host name. Throws BAD_OPTION if there is no endpoint or key. */
   constructor(where: string | TargetSettings, bucket: string, idleMs: number) {
@@ -68,17 +72,8 @@ export class OtherStore extends S3Client {
     return super.sign({ ...request, path, headers: { ...request.headers, ...token } });
   }
 
-  /** Refuses to write a key with a leading slash to a store that would take it for the key without. */
   override async send(request: S3ClientRequest): Promise<IncomingMessage> {
-    const [, bucket] = /^([^/]+)\/\//.exec(request.path) ?? [];
-    if (bucket !== undefined && !["GET", "HEAD"].includes(request.method)) {
-      this.keepsLeadingSlash ??= await this.takesSlashAsKey(bucket);
-      if (!this.keepsLeadingSlash)
-        throw new EngineError(
-          "FAILED",
-          `${this.subjectOf(request.path)}the store drops a key's leading slash, so this would change another object`,
-        );
-    }
+    if (!["GET", "HEAD"].includes(request.method)) await this.refuseChangedKey(request.path);
     const response = await super.send(request).catch(async (error: unknown) => {
       const refusal = await this.explained(request, error);
       if (!(refusal instanceof S3Refusal && this.followRegion(refusal))) throw refusal;
@@ -114,6 +109,28 @@ export class OtherStore extends S3Client {
     if (answer.status !== 400 && url === this.store.endpoint.origin) return false;
     this.moveTo({ ...this.access, url, region });
     return true;
+  }
+
+  /** Refuses to write a key that the store would take for another. */
+  private async refuseChangedKey(path: string): Promise<void> {
+    const [, bucket = "", key = ""] = /^([^/]+)\/(.*)$/s.exec(path) ?? [];
+    if (!isOddKey(key)) return;
+    const refusal = (what: string): EngineError =>
+      new EngineError(
+        "FAILED",
+        `${this.subjectOf(path)}the store ${what}, so this would change another object`,
+      );
+    this.keepsKeysAsPaths ??= await this.resolvesDots(bucket);
+    if (this.keepsKeysAsPaths) throw refusal("turns this key into a plain path");
+    if (!key.startsWith("/")) return;
+    this.keepsLeadingSlash ??= await this.takesSlashAsKey(bucket);
+    if (!this.keepsLeadingSlash) throw refusal("drops a key's leading slash");
+  }
+
+  /** SeaweedFS finds this key, since it leads back to the bucket's own folder. */
+  private async resolvesDots(bucket: string): Promise<boolean> {
+    const path = `${bucket}/cairn-probe-${randomUUID()}/../`;
+    return (await unlessRefused(this.headersOf({ method: "HEAD", path }))) !== null;
   }
 
   /** A store that drops the slash answers for the bucket, or refuses the request. */

@@ -26,7 +26,7 @@ export const watchMutants: readonly Mutant[] = [
     "«(await firstKeyOf(source, name)) === source.prefix + name»",
     "false",
   ]),
-  bug("empty-source-deletes", "nothing is deleted", ["if («found > 0») for", "true"]),
+  bug("empty-source-deletes", "nothing is deleted", ["«found > 0» || waits", "true"]),
   bug("echo-followed", "a late echo", ["«this.pair.marks.isEcho(name, change.via)»", "false"]),
   bug("echo-compared", "a comparison spares", ["«each.key === key» && !each.via", "false"]),
   bug("unsent-deleted", "a comparison spares", [
@@ -49,6 +49,18 @@ export const watchMutants: readonly Mutant[] = [
     ["(«isWhole» && checksumOf(head))", "false"],
   ),
   loss("second-conflict-not-kept", ["const isTaken = «plain !== null» &&", "false"]),
+  loss("no-note-left", ["«await this.note.leave();»", "{}"]),
+  siteBug("note-of-other-ignored", "had before the watched copy", [
+    'if («noted === "other"») return',
+    "false",
+  ]),
+  siteBug("own-note-ignored", "a target with a note", ['«noted !== "none"»', "false"]),
+  siteBug("empty-source-called-current", "still empty", ["found > 0 || «waits»", "false"]),
+  siteBug("late-history-ignored", "at the start", ["if («isNewlyKnown» ||", "false"]),
+  siteBug("unknown-history-forgets", "at the start", [
+    '«before.slice(0, before.indexOf("_") + 1)» + id',
+    '""',
+  ]),
   siteBug("survey-blind", "a rebuilt source changes nothing", ['«origin === "other"»))', "false"]),
   siteBug("other-mark-ignored", "later write waits too", ['|| «origin === "other"»)', "false"]),
   siteBug("deletes-for-any-bucket", "in the middle of a comparison", [

@@ -1,6 +1,7 @@
 /** A seeded run of two sites that are rebuilt, restored, emptied and failed over, under writes to both. */
 import { expect } from "bun:test";
 import { HeldObject } from "../../../src/engine/client/watch/pair.ts";
+import { NOTE_NAME } from "../../../src/engine/client/watch/source-note.ts";
 import { Copy, Site, turns, until } from "./sites.ts";
 
 export const LAYOUTS = ["one way", "both ways", "to another store"];
@@ -9,7 +10,7 @@ const KEYS = ["a", "b", "c", "d"];
 const ANCHOR = "anchor";
 const etagOf = (value: string): string => Bun.MD5.hash(value, "hex");
 const ownKeysOf = (site: Site) =>
-  [...site.etags].filter(([key]) => !key.startsWith(".cairn-kept/"));
+  [...site.etags].filter(([key]) => !key.startsWith(".cairn-kept/") && key !== NOTE_NAME);
 
 /**
  * The invariant is that an acknowledged object stays on one of the sites, until a user replaces or deletes it
@@ -45,10 +46,8 @@ class Run implements Disposable {
   }
 
   async run(): Promise<void> {
-    for (const copy of this.copies) await copy.start();
-    await this.write(this.sites[0], ANCHOR);
-    await this.work([this.sites[0]], 4);
-    await this.rest();
+    if (this.below(4) === 0) await this.beginWithEqualSites();
+    else await this.beginEmpty();
     for (const site of this.sites) this.restores.set(site, site.backUp());
     for (let round = 0; round < 3; round++) {
       this.isRough = true;
@@ -64,6 +63,26 @@ class Run implements Disposable {
 
   [Symbol.dispose](): void {
     for (const copy of this.copies) copy.kill();
+  }
+
+  private async beginEmpty(): Promise<void> {
+    for (const copy of this.copies) await copy.start();
+    await this.write(this.sites[0], ANCHOR);
+    await this.work([this.sites[0]], 4);
+    await this.rest();
+  }
+
+  /** Another program has filled the second site, and the first is rebuilt before anything is copied. */
+  private async beginWithEqualSites(): Promise<void> {
+    const [east, west] = this.sites;
+    await this.write(east, ANCHOR);
+    await west.user("PUT", ANCHOR, { body: this.story.at(-1) });
+    if (this.copies.length === 1) this.touched.add(ANCHOR);
+    for (const copy of this.copies) await copy.start();
+    await this.calm();
+    this.story.push("rebuild east");
+    await this.rebuild(east);
+    await this.rest();
   }
 
   private below(count: number): number {
@@ -237,7 +256,7 @@ class Run implements Disposable {
   }
 
   private isDamaged([key, etag]: string[]): boolean {
-    return !this.written.has(etag) && !key.endsWith(".not-deleted");
+    return !this.written.has(etag) && !key.endsWith(".not-deleted") && key !== NOTE_NAME;
   }
 }
 

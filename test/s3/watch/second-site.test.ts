@@ -1,5 +1,6 @@
 /** What a watched copy does when a site is rebuilt, restored or written to, each in one order of events. */
 import { expect, test } from "bun:test";
+import { NOTE_NAME } from "../../../src/engine/client/watch/source-note.ts";
 import { Copy, Site, settled, turns, until } from "./sites.ts";
 
 const UP = { turns: 0 };
@@ -55,6 +56,75 @@ test.each(STORES)(
     expect(await contents(b)).toEqual({ ...(await contents(a)), ".cairn-kept/ledger": "ledger" });
   },
 );
+
+test.each(STORES)(
+  "a rebuilt source deletes nothing that %s had before the watched copy began",
+  async (store) => {
+    const [a, b] = [new Site("east"), new Site("west")];
+    b.isOtherStore = store === "another store";
+    for (const site of [a, b]) await put(site, "seeded", "seeded");
+    using copy = await new Copy(a, b).start();
+    await settled(a);
+    copy.kill();
+    await put(b, "failover", "failover");
+    a.rebuild();
+    await put(a, "heartbeat", "new");
+    await restart(copy);
+    await told(copy, "compared");
+    expect(copy.news).toContainEqual({ kind: "new-source" });
+    const all = { seeded: "seeded", failover: "failover", heartbeat: "new" };
+    expect(await contents(b)).toEqual({ ...all, [NOTE_NAME]: expect.any(String) });
+
+    // Once the new source is accepted, the note names it, and a later comparison does not wait.
+    await put(a, "seeded", "seeded");
+    copy.more.acceptedSource = a.id;
+    await restart(copy);
+    await settled(a);
+    await put(b, "own", "own");
+    Object.assign(copy.more, { acceptedSource: null, terms: "other" });
+    await restart(copy);
+    await told(copy, "compared");
+    expect(copy.news).not.toContainEqual({ kind: "new-source" });
+  },
+);
+
+test("a target with a note has had its first comparison, also if the subscription has ended", async () => {
+  const [a, b] = [new Site("east"), new Site("west")];
+  for (const site of [a, b]) await put(site, "seeded", "seeded");
+  using copy = await new Copy(a, b).start();
+  await settled(a);
+  copy.kill();
+  await a.user("DELETE", "?cairn-subscription=to-west");
+  await put(b, "own", "own");
+  await restart(copy);
+  await settled(a);
+  expect([...b.etags.keys()]).toEqual([".cairn-kept/own", NOTE_NAME, "seeded"]);
+});
+
+test("a rebuilt source that is still empty counts as behind, until it has the objects again", async () => {
+  using copy = await copied(["old"]);
+  const { a, b } = copy;
+  copy.kill();
+  a.rebuild();
+  await restart(copy);
+  await told(copy, "compared");
+  await until(() => a.lags[0].failure !== null || a.lags[0].backlog === 0);
+  expect(a.lags).toMatchObject([{ backlog: 1, key: "old" }]);
+  await put(a, "old", "old");
+  await settled(a);
+  expect(await contents(b)).toEqual({ old: "old" });
+});
+
+test("a key that the target does not even let be read is done once the source has deleted it", async () => {
+  using copy = await copied([], "another store");
+  const { a, b } = copy;
+  copy.link = (_, path) => ({ turns: 0, refuses: path === "west/x//y" });
+  await put(a, "x//y", "odd");
+  await until(() => a.lags[0].key === "x//y");
+  await a.user("DELETE", "x//y");
+  await settled(a);
+  expect(await contents(b)).toEqual({});
+});
 
 test("without deletions, a rebuilt source's later write waits too", async () => {
   using copy = await copied(["invoice"], "a Cairn", { deletesExtra: false });
@@ -134,6 +204,20 @@ test("another store that does not list its buckets is copied to, and not compare
   await put(a, "two", "two");
   await settled(a);
   expect([[...b.etags.keys()], copy.news.length]).toEqual([["one", "two"], 1]);
+});
+
+test("a rebuild of another store is noticed, also if it did not list its buckets at the start", async () => {
+  using copy = await copied(["one"], "another store");
+  const { a, b } = copy;
+  b.rebuild();
+  copy.kill();
+  await put(b, "own", "own");
+  copy.link = (_, path) => ({ turns: 0, loses: path === "" ? "request" : undefined });
+  await restart(copy);
+  copy.link = () => UP;
+  await until(() => b.etags.has("one"));
+  await settled(a);
+  expect(await contents(b)).toEqual({ one: "one", own: "own" });
 });
 
 test("a restored target is filled again", async () => {
@@ -258,6 +342,7 @@ test("the very first comparison does what its options say, and a later one keeps
   await settled(a);
   await put(a, "seeded", "replaced");
   await settled(a);
+  await b.user("DELETE", NOTE_NAME);
   expect(await contents(b)).toEqual({ k: "k", seeded: "replaced" });
   copy.kill();
   await a.user("DELETE", "?cairn-subscription=to-west");

@@ -4,6 +4,7 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { tagXml } from "../../s3/api/objects/attributes.ts";
+import { HttpRefusal } from "../retry.ts";
 import { versionQuery } from "../s3.ts";
 import {
   activeLocksOf,
@@ -35,7 +36,12 @@ export async function tagUpdates({
 }: CopiedObject): Promise<AttributeUpdate[]> {
   if (!(Number(wants[TAG_COUNT]) > 0 || Number(has[TAG_COUNT]) > 0)) return [];
   const tagging = await taggingOf(from);
-  if (tagging === (await taggingOf(to))) return [];
+  const held = await taggingOf(to).catch((error: unknown) => {
+    // A store without tags, such as Garage, has also ignored those of the upload.
+    if (error instanceof HttpRefusal && error.answer.status === 501) return null;
+    throw error;
+  });
+  if (held === null || held === tagging) return [];
   const tags = Array.from(new URLSearchParams(tagging), ([name, value]) => tagXml({ name, value }));
   return [{ resource: "tagging", body: element("Tagging", element("TagSet", ...tags)) }];
 }

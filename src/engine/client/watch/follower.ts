@@ -6,10 +6,11 @@ import { EngineError } from "../../base/errors.ts";
 import { BucketSide } from "../copier/bucket.ts";
 import { pairsOf } from "../copier/copier.ts";
 import type { NameFilter } from "../copier/filter.ts";
-import type { Clock } from "../retry.ts";
+import { type Clock, withRetries } from "../retry.ts";
 import { Backlog, backoffMs, type Checkpoint, QUIET_FAILURE_COUNT } from "./backlog.ts";
 import type { Evidence, Stance } from "./fate.ts";
-import { withoutKept } from "./kept.ts";
+import { withoutOwnObjects } from "./kept.ts";
+import { placeId } from "./marks.ts";
 import { type Conflict, Pair, type PairPlan } from "./pair.ts";
 import { mustBeUnchanged, StartOver, type WatchedPlace } from "./place.ts";
 import { type FeedChange, hasS3Code } from "./subscription.ts";
@@ -68,7 +69,7 @@ export class Follower {
   constructor(plan: FollowerPlan, tie: Tie) {
     this.plan = plan;
     this.tie = tie;
-    this.filter = withoutKept(plan.filter);
+    this.filter = withoutOwnObjects(plan.filter);
     this.signal = AbortSignal.any([plan.signal, this.ended.signal]);
     this.pair = new Pair({
       ...{ ...plan, source: tie.source, target: tie.target, signal: this.signal },
@@ -178,8 +179,15 @@ export class Follower {
       new BucketSide(place.client, place, options).list(this.filter);
     if (this.failure === null) tell({ kind: "comparing" });
     const expected: Stance = since.order === 0 ? this.tie.stance : "follow";
-    const stance = await stanceToward({ source, target, deletesExtra, retry, expected, listingOf });
+    const { note } = this.pair;
+    const noted = await withRetries(retry, () => note.origin());
+    const survey = { source, target, deletesExtra, retry, expected, noted, listingOf };
+    const stance = await stanceToward(survey);
     if (stance === "hold") tell({ kind: "new-source" });
+    const waits = stance === "hold" && this.plan.acceptedSource !== placeId(source);
+    // Without deletions, the survey has not looked at what only the target has.
+    const isAccepted = stance === "hold" ? !waits : deletesExtra;
+    if (noted === "other" && isAccepted) await withRetries(retry, () => note.write());
     const cause = { since, stance, via: null, replaced: [], last: null };
     const extras: string[] = [];
     let found = 0;
@@ -194,9 +202,10 @@ export class Follower {
         await this.backlog.add(entry.name, cause);
       } else if (existing !== null) extras.push(existing.name);
     }
-    // An empty source is more likely a mistake than an order to empty the target.
-    if (found > 0) for (const name of extras) await this.backlog.add(name, cause);
-    const spared = found > 0 ? 0 : extras.length;
+    // An empty source is more likely a mistake than an order to empty the target. What it lacks
+    // after a rebuild still waits in the backlog, so that `status` does not call the copy current.
+    const spared = found > 0 || waits ? 0 : extras.length;
+    if (spared === 0) for (const name of extras) await this.backlog.add(name, cause);
     this.backlog
       .tried(since)
       .then((failing) => tell({ kind: "compared", found, failing, spared }))

@@ -6,13 +6,18 @@ import { OBJECT_KEY_BYTES_MAX } from "../../s3/metadata/schema.ts";
 import type { NameFilter } from "../copier/filter.ts";
 import { copyBetweenStores, type RemoteObject } from "../copier/remote-copy.ts";
 import { conditionOf, headOf, objectIn, type WatchedPlace } from "./place.ts";
+import { NOTE_NAME } from "./source-note.ts";
 
 export const KEPT_FOLDER = ".cairn-kept/";
 const SUFFIX_LENGTH = 12;
 
-export const withoutKept = (filter: NameFilter): NameFilter => ({
+const isOwn = (path: string): boolean =>
+  path.includes(`/${KEPT_FOLDER}`) || path.endsWith(`/${NOTE_NAME}`);
+
+/** Leaves out what watched copies write for themselves. */
+export const withoutOwnObjects = (filter: NameFilter): NameFilter => ({
   ...filter,
-  accepts: (name) => !`/${name}`.includes(`/${KEPT_FOLDER}`) && filter.accepts(name),
+  accepts: (name) => !isOwn(`/${name}`) && filter.accepts(name),
 });
 
 const hashOf = (text: string): string => Bun.SHA256.hash(text, "hex").slice(0, SUFFIX_LENGTH);

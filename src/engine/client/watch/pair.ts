@@ -15,6 +15,7 @@ import { partCountOf } from "../copier/digests.ts";
 import { copyBetweenStores, type RemoteObject } from "../copier/remote-copy.ts";
 import { ENCRYPTION, storedHeadersOf } from "../copier/server-copy.ts";
 import type { UploadTarget } from "../multipart.ts";
+import { isOddKey } from "../other-store.ts";
 import type { RetryPolicy } from "../retry.ts";
 import { type Evidence, fateOf, wasDeletedInTarget } from "./fate.ts";
 import { Kept } from "./kept.ts";
@@ -29,6 +30,7 @@ import {
   objectIn,
   type WatchedPlace,
 } from "./place.ts";
+import { SourceNote } from "./source-note.ts";
 
 /** What has lost against the other site, and its name in the target's folder of kept objects. */
 export type Conflict = {
@@ -53,6 +55,7 @@ export class HeldObject extends EngineError {}
 
 export class Pair {
   readonly marks: Marks;
+  readonly note: SourceNote;
   private readonly plan: PairPlan;
   private readonly kept: Kept;
 
@@ -62,6 +65,7 @@ export class Pair {
     const encryption = plan.headers[ENCRYPTION];
     const headers = { ...this.marks.ofChange([]), ...(encryption && { [ENCRYPTION]: encryption }) };
     this.kept = new Kept(plan.target, plan.signal, headers);
+    this.note = new SourceNote(plan.target, this.marks, headers);
   }
 
   /** Copies, changes or deletes the target's object. Throws S3_CONFLICT while that must wait for the other direction or the operator. */
@@ -73,9 +77,10 @@ export class Pair {
     const wants = await headOf(from);
     if (wants === null) return this.remove(name, evidence, has);
     mustComeFrom(source, wants);
-    if (has !== null && keeps === "all") return;
+    if (has !== null && keeps === "all") return this.adopt(name, evidence, wants, has);
     if (has === null || !this.isSameContent(wants, has))
       return this.copy(name, evidence, wants, has);
+    await this.adopt(name, evidence, wants, has);
     const copied = { from, to, wants, has, headers: this.marks.ofChange(evidence.via ?? []) };
     const updates = [...lockUpdates(copied), ...(await tagUpdates(copied))];
     if (updates.length === 0) return;
@@ -84,12 +89,19 @@ export class Pair {
     await report({ kind: "updated", name });
   }
 
+  /** A comparison lets an object of the target stand for the source's. If it has no mark, only a note shows that later. */
+  private async adopt(name: string, evidence: Evidence, wants: Head, has: Head): Promise<void> {
+    const cameFromTarget = evidence.stance === "hold" || this.marks.isEcho(name, viaOf(wants));
+    if (evidence.last !== null || cameFromTarget) return;
+    if (this.marks.originOf(name, has) === "none") await this.note.leave();
+  }
+
   private async targetHeadOf(name: string): Promise<Head | null> {
     const { target } = this.plan;
     const key = target.prefix + name;
-    // MinIO answers a request for `/a` with the object `a`.
-    const isAlias = key.startsWith("/") && (await firstKeyOf(target, name)) !== key;
-    return isAlias ? null : headOf(objectIn(target, name));
+    // Another store may answer a request for `/a` or `a//b` with another object, or refuse it.
+    const isAbsent = isOddKey(key) && (await firstKeyOf(target, name)) !== key;
+    return isAbsent ? null : headOf(objectIn(target, name));
   }
 
   private cameFromHere(name: string, has: Head): boolean {

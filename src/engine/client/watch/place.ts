@@ -54,9 +54,11 @@ export const isSamePlace = (one: Identity, other: Identity): boolean =>
   one.identity === other.identity &&
   (one.history === other.history || one.history === null || other.history === null);
 
-/** Throws StartOver if the place has been rebuilt or restored since it was opened. */
+/** Throws StartOver if the place has been rebuilt or restored since it was opened, or only now tells its history. */
 export async function mustBeUnchanged(place: WatchedPlace): Promise<void> {
-  if (!isSamePlace(place, await openPlace(place))) throw new StartOver();
+  const now = await openPlace(place);
+  const isNewlyKnown = place.history === null && now.history !== null;
+  if (isNewlyKnown || !isSamePlace(place, now)) throw new StartOver();
 }
 
 /** The same check, on the response to a read of an object. */

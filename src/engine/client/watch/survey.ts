@@ -20,11 +20,13 @@ export type Survey = {
   readonly retry: RetryPolicy;
   /** The stance if the target shows nothing against it. */
   readonly expected: Stance;
+  /** The source that the target's note names. */
+  readonly noted: Origin;
   listingOf(place: WatchedPlace): AsyncIterable<Entry | Gap>;
 };
 
 export async function stanceToward(survey: Survey): Promise<Stance> {
-  const { source, target, deletesExtra, retry, expected, listingOf } = survey;
+  const { source, target, deletesExtra, retry, expected, noted, listingOf } = survey;
   const usual = expected === "first" ? "follow" : expected;
   if ((await withRetries(retry, () => firstKeyOf(target))) === null) return usual;
   let obstacleCount = 0;
@@ -38,9 +40,10 @@ export async function stanceToward(survey: Survey): Promise<Stance> {
   }
   if (await hasOrigin(survey, obstacles(), (origin) => origin === "other")) return "hold";
   if (obstacleCount === 0) return usual;
+  if (noted === "other") return "hold";
   // A site's own objects have no marks. That it sends them to another bucket shows that this one is not their copy.
   if (await withRetries(retry, () => isSentElsewhere(target))) return "hold";
-  if (expected !== "first") return usual;
+  if (expected !== "first" || noted !== "none") return usual;
   if (await hasOrigin(survey, listingOf(target), (origin) => origin !== "none")) return usual;
   return "first";
 }

@@ -68,7 +68,7 @@ export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
   const refills = isNameTaken || isNewTarget || (reader.includes(REFILLS) && stored?.hasGap);
   const purpose = {
     ...{ prefix: source.prefix, target: identity },
-    reader: readerOf(target.history, (refills ? REFILLS : "") + randomUUID()),
+    reader: readerOf(target.history, (refills ? REFILLS : "") + randomUUID(), reader),
     terms: Bun.SHA256.hash(JSON.stringify([identity, plan.terms]), "hex"),
   };
   // An empty target may have replaced the one that the cursor describes. Other terms reset the cursor.

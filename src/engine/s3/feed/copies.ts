@@ -44,9 +44,12 @@ export const OTHER_STORE = "other";
 
 const tagOf = (history: string): string => Bun.SHA256.hash(history, "hex").slice(0, 12);
 
-/** The `reader` of a copy's subscription: the history of its target if that is known, and the ID of its process. */
-export const readerOf = (history: string | null, id: string): string =>
-  history === null ? id : `${tagOf(history)}_${id}`;
+/**
+ * The `reader` of a copy's subscription: the history of its target, and the ID of its process. If the
+ * history is unknown, that of the reader `before` stays.
+ */
+export const readerOf = (history: string | null, id: string, before: string): string =>
+  history === null ? before.slice(0, before.indexOf("_") + 1) + id : `${tagOf(history)}_${id}`;
 
 /** Whether a reader is known to have copied to another history of its target. */
 export const isReaderOfOther = (reader: string, history: string | null): boolean =>
