@@ -118,7 +118,10 @@ test("a rebuilt source that is still empty counts as behind, until it has the ob
 test("a key that the target does not even let be read is done once the source has deleted it", async () => {
   using copy = await copied([], "another store");
   const { a, b } = copy;
-  copy.link = (_, path) => ({ turns: 0, refuses: path === "west/x//y" });
+  // MinIO answers so, also to a listing with that prefix.
+  const answer = b.answer.bind(b);
+  b.answer = async (request) =>
+    /x(\/\/|%2F%2F)y/.test(request.path) ? { status: 400, code: "InvalidName" } : answer(request);
   await put(a, "x//y", "odd");
   await until(() => a.lags[0].key === "x//y");
   await a.user("DELETE", "x//y");

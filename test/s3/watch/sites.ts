@@ -182,7 +182,7 @@ class LinkedClient extends S3Client {
       return Object.assign(Readable.from([carried(answer.body)]), {
         headers: isOtherStore ? withoutCairn(answer.headers) : answer.headers,
       });
-    const code = status === 404 ? "NOT_FOUND" : "S3_CONFLICT";
+    const code = { 400: "USAGE", 404: "NOT_FOUND" }[status] ?? "S3_CONFLICT";
     throw new HttpRefusal(
       { code, message: `${path}: ${answer.code}` },
       { status, s3Code: answer.code },

@@ -16,7 +16,7 @@ import { copyBetweenStores, type RemoteObject } from "../copier/remote-copy.ts";
 import { ENCRYPTION, storedHeadersOf } from "../copier/server-copy.ts";
 import type { UploadTarget } from "../multipart.ts";
 import { isOddKey } from "../other-store.ts";
-import type { RetryPolicy } from "../retry.ts";
+import { HttpRefusal, type RetryPolicy } from "../retry.ts";
 import { type Evidence, fateOf, wasDeletedInTarget } from "./fate.ts";
 import { Kept } from "./kept.ts";
 import { MARK_METADATA, Marks, placeId, viaOf } from "./marks.ts";
@@ -99,9 +99,13 @@ export class Pair {
   private async targetHeadOf(name: string): Promise<Head | null> {
     const { target } = this.plan;
     const key = target.prefix + name;
-    // Another store may answer a request for `/a` or `a//b` with another object, or refuse it.
-    const isAbsent = isOddKey(key) && (await firstKeyOf(target, name)) !== key;
-    return isAbsent ? null : headOf(objectIn(target, name));
+    if (!isOddKey(key)) return headOf(objectIn(target, name));
+    // Another store may answer a request for `/a` or `a//b` with another object, or call the key invalid.
+    const listed = await firstKeyOf(target, name).catch((error: unknown) => {
+      if (error instanceof HttpRefusal && error.code === "USAGE") return null;
+      throw error;
+    });
+    return listed === key ? headOf(objectIn(target, name)) : null;
   }
 
   private cameFromHere(name: string, has: Head): boolean {
