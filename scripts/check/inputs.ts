@@ -14,6 +14,7 @@ const NOT_IN_TREE = /^(\.git|node_modules|dist)$|\.log$/;
 const CODE = /\.(tsx?|mjs)$/;
 
 const ENVIRONMENT_NAME = /\benv(?:\["|\.)([A-Z][A-Z\d_]+)/g;
+const DESTRUCTURED_ENVIRONMENT = /\{[^{}]*\} = (?:process|Bun)\.env\b/g;
 /** The runtime's modules and the packages that can open files. */
 const OPENS_FILES = /^(node:(?!(assert|crypto|os|path|util|zlib)\b)|bun(?!:test|:wrap)|lmdb$)/;
 const READING_CALL =
@@ -138,7 +139,13 @@ function moduleOf(path: string, text: string): Module {
   const names = imports.map((each) => each.path);
   return {
     imports: names.filter((name) => name.startsWith(".")).map((name) => join(dirname(path), name)),
-    variables: Array.from(code.matchAll(ENVIRONMENT_NAME), ([, name = ""]) => name),
+    variables: [
+      ...Array.from(code.matchAll(ENVIRONMENT_NAME), ([, name = ""]) => name),
+      ...(code
+        .match(DESTRUCTURED_ENVIRONMENT)
+        ?.join()
+        .match(/\b[A-Z][A-Z\d_]+/g) ?? []),
+    ],
     readsFiles:
       hasComputedImport ||
       READING_CALL.test(withoutStrings) ||

@@ -80,3 +80,9 @@ test("a variable changes the key if the code names it", async () => {
   expect(keyIn(folder.path, { SEEDS: "1" })).not.toBe(keyIn(folder.path));
   expect(keyIn(folder.path, { OTHER: "1" })).toBe(keyIn(folder.path));
 });
+
+test("so does a variable that the code takes out of the environment with others", async () => {
+  const code = 'const { SEED = "1", BINARY } = process.env; console.log(SEED, BINARY);';
+  await using folder = await folderWith({ [TEST]: code });
+  expect(keyIn(folder.path, { BINARY: "other" })).not.toBe(keyIn(folder.path));
+});
