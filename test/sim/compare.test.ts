@@ -31,7 +31,8 @@ test.each([
   ["p: fetched 3 entries into queue.a", "p: a round took 3 new entries to queue.a"],
   ["c: starts", "c: is starting"],
   ["write [0, 4096): no answer yet", "write [0, 4096): not answered so far"],
-  ["kv get k: apple, version 2", "kv get k: has apple since version 2"],
+  ["kv get k: apple of version 2, read at 3", "kv get k: apple of version 2, as of 3"],
+  ["get x at b: 200", "get x on b: 200"],
 ])("only `sim run` lets the words of an answer change: %s, %s", (recorded, now) => {
   expect(passing(recorded, now)).toEqual(["values"]);
 });
@@ -54,6 +55,13 @@ test.each([
   ["a b c up", "b c up"],
   ["epoch 1, write quorum 2", "epoch 2, write quorum 1"],
   ["kv get k: apple", "kv get k: pear"],
+  ["kv get k: -5 of version 2", "kv get k: 5 of version 2"],
+  ["kv get k:  of version 2", "kv get k: garbage of version 2"],
+  ["revision 2: put k=x<y", "revision 2: put k=x>y"],
+  [FOLLOWS, FOLLOWS.replace("follows b", "follows a")],
+  ["a up at 6", "up at 6"],
+  ["p: signs size 0 -> 1 [sign.head]", "p: signs size 1 -> 0 [sign.head]"],
+  ["b: stale mirrors: none [volume.epoch]", "b: stale mirrors: c [volume.epoch]"],
   ["e could provide", "e could not provide"],
   ['b: {"log":"one"}', 'b: {"log":"two"}'],
   ["everything derives", "something else"],

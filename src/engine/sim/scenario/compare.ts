@@ -20,20 +20,30 @@ const ERROR = /^.*?error\[\w+\]/;
 /** What a client is told is an answer, even if it has a mark. */
 const TO_CLIENT = /^client\b/;
 
+/** Stored values are printed without quotes, by `kv get` and `kv events`. Every letter of them counts. */
+const STORED = /(?<=^kv get .*?: ).*(?= of version \d)|(?<=^revision \d+: ).*/;
+
 /** Quoted text, or a word with the punctuation inside it. */
 const WORD = /"[^"]*"|[\p{L}\d_]+(?:[./=@+-]+[\p{L}\d_]+)*/gu;
 /** Numbers, codes, paths, kinds of messages, quoted text, and the single letters that name nodes. */
 const VALUE = /[\d_./="]|.[A-Z]|^[a-z]$/;
-/** Before a word, this is no node. */
-const ARTICLE = /(?<![\w.→-])a(?= [a-z]{2})/g;
-const VALUE_IN_SENTENCE = /\d+|\b[A-Z][A-Z_]+\b|(?<![\w'])[a-z]\b/g;
+/** These words follow the node `a`, and never the article. */
+const AFTER_NODE = [
+  "and any as at before but by during for from in of on or since to under until up while with",
+  "again can cannot could does had has is never now still was will",
+].flatMap((words) => words.split(" "));
+/** Before any other word, this is no node. */
+const ARTICLE = new RegExp(`(?<![\\w.→-])a(?= (?!(?:${AFTER_NODE.join("|")})\\b)[a-z]{2})`, "g");
+const VALUE_IN_SENTENCE = /\d+|\b[A-Z][A-Z_]+\b|(?<![\w'])[a-z]\b|\bnone\b/g;
+/** A change from one number to another has a direction, and so is a value too. */
+const CHANGE = /\d+ (?:->|→) \d+/g;
 const NEGATIONS: ReadonlySet<string> = new Set(
   "no not none nothing nobody nowhere never cannot without".split(" "),
 );
 /** These name a state or an outcome, and so count as values. */
 const STATES: ReadonlySet<string> = new Set(
   [
-    "ok true false yes on off up down all equal same differs different",
+    "ok true false yes off up down all equal same differs different",
     "healthy degraded unavailable unreachable unreadable unknown serving ready slow stuck busy full",
     "crashed killed halts paused suspended stopped running started ended done failed refused closed",
     "clean stale intact damaged broken lost missing empty cut whole deleted removed expired latched",
@@ -55,7 +65,8 @@ export class OutputComparer {
       .flatMap(({ lines }) => lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])))
       // The first two words may be the verb's name.
       .flatMap((call) => call.filter(({ key }, at) => key !== null || at > 1));
-    this.typed = new Set(args.flatMap(({ value }) => value.match(WORD) ?? []));
+    const names = args.filter(({ value }) => !value.includes(" "));
+    this.typed = new Set(names.flatMap(({ value }) => value.match(WORD) ?? []));
   }
 
   agrees(stanza: Stanza, answer: readonly string[]): boolean {
@@ -69,6 +80,7 @@ export class OutputComparer {
   private linesAgree(recorded: string, now: string): boolean {
     if (recorded === now) return true;
     if (this.comparison === "text") return false;
+    if (STORED.exec(recorded)?.[0] !== STORED.exec(now)?.[0]) return false;
     const [one, other] = [partsOf(recorded), partsOf(now)];
     if (one.mark !== other.mark || contradict(one.sentence, other.sentence)) return false;
     if (this.comparison === "answers") return one.answer === other.answer;
@@ -96,7 +108,10 @@ function partsOf(line: string): LineParts {
 /** New wording may reorder the values of a sentence, and drop or add some. If each has one that the other lacks, one has changed. */
 function contradict(sentence: string, other: string): boolean {
   const countsOf = (text: string): Map<string, string[]> =>
-    Map.groupBy(text.replace(ARTICLE, "").match(VALUE_IN_SENTENCE) ?? [], (value) => value);
+    Map.groupBy(
+      [VALUE_IN_SENTENCE, CHANGE].flatMap((kind) => text.replace(ARTICLE, "").match(kind) ?? []),
+      (value) => value,
+    );
   const exceeds = (one: Map<string, string[]>, two: Map<string, string[]>): boolean =>
     [...one].some(([value, { length }]) => length > (two.get(value)?.length ?? 0));
   const [one, two] = [countsOf(sentence), countsOf(other)];
