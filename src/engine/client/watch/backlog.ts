@@ -143,7 +143,8 @@ export class Backlog {
       if (job.error !== null) {
         onFailure(name, job.error, ++failureCount);
         const maxMs = Math.max(USUAL_WAIT_MS_MAX, WAIT_MS_PER_NAME * this.jobs.size);
-        if (failureCount > QUIET_FAILURE_COUNT && !isTransient(job.error)) {
+        const isLasting = failureCount > QUIET_FAILURE_COUNT || job.error.code === "S3_DENIED";
+        if (isLasting && !isTransient(job.error)) {
           this.refused.add(name);
           this.signalRoom();
         }
