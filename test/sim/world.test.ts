@@ -72,6 +72,22 @@ describe("seeds", () => {
     expect(seconds.lines).toHaveLength(50_000);
   });
 
+  test("a suspend postpones a timer by its length, also if another node resumes meanwhile", () => {
+    const world = chatterWorld(["a", "b"]);
+    runFor(world, 100);
+    const dueMs = world.timers().find(({ owner }) => owner === "a")?.atMs ?? 0;
+    world.pauseNode(a, true);
+    world.pauseNode(b);
+    runFor(world, 5_000);
+    world.resumeNode(b);
+    runFor(world, 1_000);
+    world.resumeNode(a);
+    const timerMs = (): number | undefined =>
+      world.timers().find(({ owner }) => owner === "a")?.atMs;
+    runFor(world, 10_000, () => timerMs() !== dueMs + 6_000);
+    expect(world.nowMs).toBe(dueMs + 6_000);
+  });
+
   test("recording changes nothing but the lines", () => {
     const world = chatterWorld(["a", "b"], { seed: 3, recording: true, ...ROUGH });
     const silent = chatterWorld(["a", "b"], { seed: 3, ...ROUGH });

@@ -269,6 +269,12 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.countSleep(id);
     node.suspendedAtMs = null;
     node.paused = false;
+    this.unparkAll();
+  }
+
+  /** An overdue timer is parked again as due now, so the sleep that it has had so far is counted first. */
+  private unparkAll(): void {
+    for (const id of this.nodes.keys()) this.countSleep(id);
     this.dispatcher.unparkAll();
   }
 
@@ -292,7 +298,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Freezes the node's process of this name, including later instances. Null unfreezes it. */
   setStuckProcess(id: NodeId, name: string | null): void {
     this.node(id).stuckProcess = name;
-    this.dispatcher.unparkAll();
+    this.unparkAll();
   }
 
   unpark(frame: Frame): boolean {
