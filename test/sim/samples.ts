@@ -4,12 +4,12 @@ import { recordedSeeds } from "../mutants/recorded.ts";
 
 /** How many seeds of each area run from 1 on. Each group has a file, such as `log-seeds.ci.test.ts`. */
 export const SAMPLES = {
-  log: { merge: 60, promotion: 30, witness: 20, intake: 10 },
-  kv: { sync: 30, founding: 30 },
-  s3: { table: 30, expiry: 15, feed: 5, audit: 12 },
-  volume: { volume: 140, snapshot: 30, attach: 25 },
+  log: { merge: 80, promotion: 30, witness: 20, intake: 20 },
+  kv: { sync: 60, founding: 50 },
+  s3: { table: 50, expiry: 25, feed: 12, audit: 12 },
+  volume: { volume: 160, snapshot: 30, attach: 35 },
   node: { node: 24 },
-  // This many seeds give each fault two bursts.
+  // This many seeds give each fault two runs.
   slow: { slow: 28 },
 } as const satisfies Record<string, Record<string, number>>;
 

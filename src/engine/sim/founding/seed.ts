@@ -22,6 +22,7 @@ import {
   type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { randomPaxosOptions } from "../sync/seed.ts";
 import { runFor } from "../world/steer.ts";
 import { FoundingCluster, TWIN_ADDRESS } from "./cluster.ts";
@@ -60,9 +61,10 @@ const RESTART_MS = 500;
 
 export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0xf0d1);
-  const isPrepared = nextChance(rng, 0.25);
+  const swarm = new Swarm(seed);
+  const isPrepared = swarm.isOneIn("prepared", 2);
   const drawnCount = nextChance(rng, 0.65) ? 3 : 5;
-  const losesFounders = nextChance(rng, 0.25);
+  const losesFounders = swarm.isOneIn("lost founders", 2);
   const cluster = new FoundingCluster({
     ...randomPaxosOptions(seed, rng, false),
     nodeCount: how.nodeCount ?? drawnCount,
@@ -82,13 +84,14 @@ export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport
     repeat: lossy ? 0.04 : 0,
     corrupt: 0,
   };
-  const begin = (): SeedPart => new FoundingPart(cluster, rng, losesFounders);
+  const begin = (): SeedPart => new FoundingPart(cluster, rng, swarm, losesFounders);
   return runSeed(world, how, { seed, rng, events: SEED_EVENTS, driftMax: 16, begin });
 }
 
 class FoundingPart implements SeedPart {
   private readonly cluster: FoundingCluster;
   private readonly rng: Prng;
+  private readonly kinds: readonly (typeof FAULTS)[number][];
   private readonly faultShare: number;
   private readonly mayLoseMajority: boolean;
   private readonly losesFounders: boolean;
@@ -97,10 +100,11 @@ class FoundingPart implements SeedPart {
   private readonly started: Set<NodeId>;
   private stepCount = 0;
 
-  constructor(cluster: FoundingCluster, rng: Prng, losesFounders: boolean) {
+  constructor(cluster: FoundingCluster, rng: Prng, swarm: Swarm, losesFounders: boolean) {
     this.cluster = cluster;
     this.losesFounders = losesFounders;
     this.rng = rng;
+    this.kinds = swarm.mix("faults of founding", FAULTS);
     this.faultShare = pickRandom(rng, [2, 4, 8]);
     this.mayLoseMajority = nextChance(rng, 0.25);
     this.started = new Set(cluster.founders);
@@ -118,8 +122,8 @@ class FoundingPart implements SeedPart {
     const roll = nextBelow(rng, 100);
     if (isAtStep && roll < 50) {
       const waiting = cluster.nodeIds.filter((each) => !cluster.isUp(each) && cluster.joinOf(each));
-      this.fault(waiting.length > 0 && nextChance(rng, 0.6) ? pickRandom(rng, waiting) : id);
-    } else if (roll < this.faultShare) this.fault(id);
+      this.strike(waiting.length > 0 && nextChance(rng, 0.6) ? pickRandom(rng, waiting) : id);
+    } else if (roll < this.faultShare) this.strike(id);
     else if (roll < this.faultShare + 20) this.revive(id);
     else if (roll < 60 && cluster.isUp(id) && cluster.clients.openCount < OPEN_MAX) {
       const key = pickRandom(rng, KEYS);
@@ -191,10 +195,10 @@ class FoundingPart implements SeedPart {
     this.cluster.world.startNode(id);
   }
 
-  private fault(id: NodeId): void {
+  strike(id: NodeId): void {
     const { cluster, rng } = this;
     const { world, nodeIds } = cluster;
-    switch (pickRandom(rng, FAULTS)) {
+    switch (pickRandom(rng, this.kinds)) {
       case "wipe":
         if (this.wipe(id) && nextChance(rng, 0.7)) this.start(id);
         break;

@@ -10,7 +10,14 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
-import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import {
+  delayMessages,
+  endOneFault,
+  replayOldMessage,
+  runSeed,
+  type SeedPart,
+} from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { logFormatForSeed, MergeRun } from "./run.ts";
 import type { LogTopology, MergeCluster } from "./world.ts";
 
@@ -25,8 +32,10 @@ const FAULTS = [
   "fsync",
   "wipe",
   "restore",
+  "restore",
   "late-swap",
   "replay",
+  "late",
 ] as const;
 /** Messages that may arrive again or late from a dead process, having been in a socket buffer. */
 const REPLAYED = [
@@ -40,12 +49,16 @@ const REPLAYED = [
   "storage.release",
   "register.swap",
 ];
+/** The requests that decide what is signed and served. */
+const DECISIVE = ["register.swap", "register.swap", "dist.publish", "backup.verify"];
 const SWAPS = { kind: "register.swap", from: "*", to: "*" };
 /**
  * Time advances at most this much between two actions, so that hour-long timers do not dominate a
  * merge seed.
  */
 const DRIFT_MS_MAX = 15_000;
+/** A late message may outlast a merge round. */
+const LATE_MS = 5_000;
 /** Distinct entries per seed. Few enough that duplicates occur. */
 const ENTRY_COUNT = 400;
 
@@ -84,16 +97,16 @@ function drawShape(rng: Prng): LogTopology {
 }
 
 class MergePart implements SeedPart {
+  readonly lateKinds = DECISIVE;
   private readonly seed: number;
   private readonly eventsMax: number;
   readonly rng: Prng;
   private readonly merge: MergeRun;
   readonly cluster: MergeCluster;
-  /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
-  private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
+  private readonly kinds: readonly (typeof FAULTS)[number][];
   private restored = false;
   private wiped = false;
-  /** The node whose directory may be put back: the primary in every second seed, and else any. */
+  /** The node whose directory may be put back: the primary, a storage node or any. */
   private readonly restorable: NodeId;
   /**
    * The storage node that will lose its disk, and the earliest event for that; null if none does.
@@ -126,13 +139,15 @@ class MergePart implements SeedPart {
       keep: "random",
     });
     this.cluster = this.merge.cluster;
-    this.allowed = new Set(FAULTS.filter(() => nextChance(this.rng, 0.5)));
+    const swarm = new Swarm(seed);
+    this.kinds = swarm.mix("faults of the merge", FAULTS);
     this.cold =
       shape.secondaries.length > 1 && nextChance(this.rng, 0.3)
         ? pickRandom(this.rng, shape.secondaries)
         : null;
     this.loss = this.drawLoss();
-    this.restorable = seed % 2 === 0 ? shape.primary : pickRandom(prng(seed), this.cluster.nodeIds);
+    const roles = [[shape.primary], shape.storages, shape.storages, this.cluster.nodeIds];
+    this.restorable = pickRandom(this.rng, swarm.deal("restored role", roles));
     this.cluster.world.network.faults = link;
   }
 
@@ -145,7 +160,7 @@ class MergePart implements SeedPart {
     const rng = prng(this.seed ^ 0xd15c);
     const { storages, primary } = this.cluster.shape;
     const able = storages.filter((id) => id !== primary);
-    if (able.length === 0 || this.allowed.has("restore") || nextChance(rng, 0.4)) return null;
+    if (able.length === 0 || this.kinds.includes("restore") || nextChance(rng, 0.4)) return null;
     return { id: pickRandom(rng, able), at: nextBelow(rng, Math.ceil(this.eventsMax * 0.7)) };
   }
 
@@ -160,7 +175,7 @@ class MergePart implements SeedPart {
     if (roll < 25) this.add();
     else if (roll < 75) this.step();
     else if (roll < 82) this.revive();
-    else this.fault();
+    else if (roll < 91) this.strike(pickRandom(this.rng, this.cluster.nodeIds));
   }
 
   private add(storage = pickRandom(this.rng, this.cluster.shape.storages)): void {
@@ -205,12 +220,12 @@ class MergePart implements SeedPart {
     } else endOneFault(world, id);
   }
 
-  private fault(): void {
+  strike(id: NodeId): void {
     const { world, nodeIds } = this.cluster;
-    const kind = pickRandom(this.rng, FAULTS);
-    if (!this.allowed.has(kind)) return;
-    const id = pickRandom(this.rng, nodeIds);
-    switch (kind) {
+    switch (pickRandom(this.rng, this.kinds)) {
+      case "late":
+        delayMessages(world, this.rng, { from: id, withinMs: LATE_MS });
+        return;
       case "crash":
         world.crashNode(id);
         return;
@@ -238,7 +253,7 @@ class MergePart implements SeedPart {
         world.network.hold(SWAPS);
         return;
       case "replay":
-        replayOldMessage(world, this.rng, { kinds: REPLAYED, withinMs: 5_000 });
+        replayOldMessage(world, this.rng, { kinds: REPLAYED, withinMs: LATE_MS });
         return;
       default:
         this.restore(this.restorable);

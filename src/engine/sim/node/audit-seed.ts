@@ -18,6 +18,7 @@ import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { randomPaxosOptions, SyncPart } from "../sync/seed.ts";
 import { FAST_PAXOS } from "../volume/seed.ts";
 import { runFor } from "../world/steer.ts";
@@ -52,7 +53,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const { checkers } = new SyncPart({ seed, rng, cluster: paxos, isAlone: false });
   const s3 = new S3Sim({ paxos, settings: randomS3Settings(rng) });
-  const table = s3SeedPart(s3, rng);
+  const table = s3SeedPart(s3, rng, new Swarm(seed));
   const log = new MergeRun({
     seed,
     shape: defaultLogRoles(nodeIds),

@@ -5,11 +5,13 @@
  * so an entry that loses a copy before it is signed (I6) is found at once.
  */
 
-import { utf8 } from "../../base/bytes.ts";
+import { equalBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
+import { LogReader } from "../../log/format/reader.ts";
+import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { drain } from "../../operations/drain.ts";
 import { promoteLog } from "../../operations/log/promote.ts";
@@ -275,6 +277,19 @@ class IntakePart implements SeedPart {
       this.addAtRandom([id]);
     this.pass(BEHIND_MS_MAX);
     // A primary that is older than its secondaries does not sign, and its status says what to run.
-    if (cluster.isPrimary(id) && world.running(id, DAEMON) !== null) this.rebuild(id);
+    if (!cluster.isPrimary(id) || world.running(id, DAEMON) === null) return;
+    this.rebuild(id);
+    // Meanwhile it may have signed another order than a secondary had verified beyond the signed size.
+    for (const each of cluster.shape.secondaries)
+      if (this.differsFrom(id, each)) this.rebuild(each);
+  }
+
+  /** Whether a secondary has verified another order than the primary has. */
+  private differsFrom(primary: NodeId, secondary: NodeId): boolean {
+    const { log } = this.log.cluster.config(primary);
+    const snap = this.paxos.snapOf(primary);
+    const { verifiedSize, verifiedRoot } = mergeRows.copy(this.paxos.snapOf(secondary), log);
+    if (verifiedSize === 0 || verifiedSize > readEdge(snap, log).size) return false;
+    return !equalBytes(new LogReader(snap, log).rootAt(verifiedSize), verifiedRoot);
   }
 }

@@ -20,6 +20,7 @@ import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { randomPaxosOptions, SyncPart } from "../sync/seed.ts";
 import { VolumeCluster } from "../volume/cluster.ts";
 import { FAST_PAXOS, laneCountsForSeed, randomLimits, volumeSeedPart } from "../volume/seed.ts";
@@ -65,6 +66,7 @@ export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
 
 function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
+  const swarm = new Swarm(seed);
   const store = new SyncPart({ seed, rng, cluster: paxos, isAlone: false });
   const s3 = new S3Sim({ paxos, settings: randomS3Settings(rng) });
   const volumes = new VolumeCluster({
@@ -73,7 +75,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
     laneCounts: laneCountsForSeed(seed),
   });
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, pickRandom(rng, [1, 8, 40])];
-  const table = s3SeedPart(s3, rng);
+  const table = s3SeedPart(s3, rng, swarm);
   const replicas = { paxos, checkers: store.checkers };
   const shape = {
     ...defaultLogRoles(nodeIds),
@@ -83,7 +85,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const log = new MergeRun({ seed, shape, recording: false, replicas });
   const operations = new Operations({ paxos, s3: s3.cluster, volumes, log: log.cluster });
   // The volume recovers first, because it ends with a power cut that the others must survive too.
-  const volume = volumeSeedPart(volumes, rng, { isAlone: false });
+  const volume = volumeSeedPart(volumes, rng, { isAlone: false, swarm });
   const auto = isLogAutomatic(seed) ? new LogAutomation(operations) : null;
   const logPart = auto === null ? promotionPart(log, rng) : failoverPart(log, auto, rng);
   const parts = [volume, store, inBursts(logPart, paxos, rng), table];
@@ -103,6 +105,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
     turns.push(part);
   }
   return {
+    lateKinds: store.lateKinds,
     act() {
       if (operator !== null && nextChance(rng, OPERATOR_CHANCE)) operator.act();
       else if (disks !== null && nextChance(rng, OPERATOR_CHANCE)) disks.act();

@@ -15,6 +15,7 @@ import { decodeBatch } from "../../store/batch.ts";
 import { versionsIn } from "../../store/versions.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import {
+  delayMessages,
   endOneFault,
   healLinks,
   healNode,
@@ -23,6 +24,7 @@ import {
   type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
 import { PaxosCheckers } from "./checkers.ts";
@@ -51,6 +53,7 @@ const FAULTS = [
   "fsync",
   "slow",
   "replay",
+  "late",
   "disk",
   "wipe",
   "coup",
@@ -71,6 +74,8 @@ const KEYS = ["a", "b", "c"];
 /** The maximum number of client requests in flight. */
 const OPEN_MAX = 24;
 const EQUAL_MS = 10_000;
+/** A late message may outlast a lease and an election. */
+const LATE_MS = 3_000;
 
 export function runPaxosSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const part = new PaxosPart(seed, how.nodeCount);
@@ -90,8 +95,7 @@ class PaxosPart implements SeedPart {
   private readonly clients: PaxosClients;
   private readonly moves: RandomMemberChanges;
   private readonly handovers: RandomHandovers;
-  /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
-  private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
+  private readonly kinds: readonly (typeof FAULTS)[number][];
   /** A node that lost its disk, until the cluster has accepted the new one. */
   private lost: NodeId | null = null;
   /**
@@ -102,6 +106,7 @@ class PaxosPart implements SeedPart {
 
   constructor(seed: number, nodeCount: number | undefined) {
     this.rng = prng(seed ^ 0x5eed);
+    const swarm = new Swarm(seed);
     const drawnCount = nextChance(this.rng, 0.7) ? 3 : 5;
     const slow = nextChance(this.rng, 0.3);
     const lossy = nextChance(this.rng, 0.5);
@@ -112,7 +117,7 @@ class PaxosPart implements SeedPart {
       keepCount: KEEP_COUNT,
       lagCount: applyLagForSeed(seed, 8),
       timing: { trimWaitMs: 1_000, requestMs: 3_000 },
-      sharesRank: nextChance(this.rng, 0.3),
+      sharesRank: swarm.isOneIn("shared rank", 2),
       flushMs: [0, slow ? 40 : 4],
       keep: "random",
     });
@@ -129,8 +134,8 @@ class PaxosPart implements SeedPart {
     this.moves = new RandomMemberChanges(seed, this.cluster, checkers);
     this.handovers = new RandomHandovers(seed, this.cluster, this.clients);
     world.check = () => checkers.check() ?? this.clients.check();
-    this.allowed = new Set(FAULTS.filter(() => nextChance(this.rng, 0.5)));
-    this.faultShare = pickRandom(this.rng, [2, 6, 12]);
+    this.kinds = swarm.mix("faults of Paxos", FAULTS);
+    this.faultShare = pickRandom(this.rng, [2, 4, 8]);
   }
 
   begin(): this {
@@ -149,7 +154,7 @@ class PaxosPart implements SeedPart {
     this.handovers.maybe();
     const roll = nextBelow(this.rng, 100);
     if (this.lost !== null && roll >= 90) this.admitNewDisk(this.lost);
-    else if (roll < this.faultShare) this.fault();
+    else if (roll < this.faultShare) this.strike(this.drawVictim());
     else if (roll < this.faultShare + 8) this.revive();
     else this.askTogether();
   }
@@ -190,14 +195,18 @@ class PaxosPart implements SeedPart {
     else endOneFault(world, id);
   }
 
-  private fault(): void {
+  private drawVictim(): NodeId {
+    const any = pickRandom(this.rng, this.cluster.nodeIds);
+    return nextChance(this.rng, 0.5) ? (this.cluster.leader() ?? any) : any;
+  }
+
+  strike(id: NodeId): void {
     const { world, nodeIds } = this.cluster;
-    const kind = pickRandom(this.rng, FAULTS);
-    if (!this.allowed.has(kind)) return;
-    const id = nextChance(this.rng, 0.5)
-      ? (this.cluster.leader() ?? pickRandom(this.rng, nodeIds))
-      : pickRandom(this.rng, nodeIds);
-    switch (kind) {
+    switch (pickRandom(this.rng, this.kinds)) {
+      case "late":
+        delayMessages(world, this.rng, { from: id, withinMs: LATE_MS });
+        if (nextChance(this.rng, 0.5)) world.network.isolate(id, nodeIds);
+        return;
       case "crash":
         if (this.cluster.isUp(id)) world.crashNode(id);
         if (nextChance(this.rng, 0.6)) world.startNode(id);
@@ -235,13 +244,13 @@ class PaxosPart implements SeedPart {
         this.duel();
         return;
       case "coup":
-        this.isolateLeader(id);
+        this.isolateLeader(this.cluster.leader() ?? id);
         return;
       case "disk":
         world.pauseDisk(id);
         return;
       default:
-        replayOldMessage(world, this.rng, { kinds: REPLAYED, withinMs: 3_000 });
+        replayOldMessage(world, this.rng, { kinds: REPLAYED, withinMs: LATE_MS });
     }
   }
 

@@ -23,6 +23,7 @@ import {
 } from "../../s3/metadata/schema.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { runFor } from "../world/steer.ts";
 import { EMPTY_OBJECT } from "./command-parts.ts";
 import type { SimS3Request } from "./replies.ts";
@@ -128,11 +129,24 @@ class ExpiryRun implements SeedPart {
   private version = 0;
   private count = 0;
 
-  constructor(sim: S3Sim, rng: Prng) {
+  constructor(sim: S3Sim, rng: Prng, swarm: Swarm) {
     this.sim = sim;
     this.rng = rng;
     const { cluster, world } = sim;
-    this.wrongNode = pickRandom(rng, cluster.ids);
+    // The first node leads whenever it can.
+    const [first] = cluster.ids;
+    this.wrongNode =
+      first !== undefined && swarm.isOneIn("wrong leader", 2)
+        ? first
+        : pickRandom(rng, cluster.ids);
+    const skewsMs = swarm.mix("skews", [YEAR_MS, -YEAR_MS, -YEAR_MS, 0]);
+    const faults = swarm.mix<(id: NodeId) => unknown>("faults of expiry", [
+      (id) => world.crashNode(id),
+      (id) => this.restart([id]),
+      () => this.restart([this.wrongNode]),
+      (id) => world.network.cut(id, pickRandom(rng, cluster.ids)),
+      (id) => this.restartBesideWrongNode(id),
+    ]);
     const table: readonly (readonly [number, (id: NodeId) => unknown])[] = [
       [4, (id) => this.put(id, "plain", `k${++this.count}`)],
       [4, (id) => this.put(id, "history", "k")],
@@ -141,10 +155,8 @@ class ExpiryRun implements SeedPart {
       [2, (id) => this.remove(id, "vault", (rows) => stampId(lockedIn(rows).at(-1) ?? 0))],
       [6, (id) => this.upload(id)],
       [5, (id) => sim.expire(id)],
-      [3, () => this.setClock(pickRandom(rng, [YEAR_MS, -YEAR_MS, 0]))],
-      [1, (id) => world.crashNode(id)],
-      [1, () => this.restart([this.wrongNode])],
-      [1, (id) => world.network.cut(id, pickRandom(rng, cluster.ids))],
+      [3, () => this.setClock(pickRandom(rng, [0, ...skewsMs]))],
+      [3, (id) => pickRandom(rng, faults)(id)],
       [2, () => this.mend()],
       [1, () => this.pass(nextBelow(rng, 60) * 3_600_000)],
       [2, () => runFor(world, nextBelow(rng, 4_000))],
@@ -257,6 +269,18 @@ class ExpiryRun implements SeedPart {
     for (const id of ids) world.startNode(id);
   }
 
+  /** A node forgets the agreed time, and then reaches too few others to outvote the wrong clock. */
+  private restartBesideWrongNode(id: NodeId): void {
+    const { world, cluster } = this.sim;
+    const others = cluster.ids.filter((each) => each !== id && each !== this.wrongNode);
+    if (this.skewMs === 0) this.setClock(pickRandom(this.rng, [YEAR_MS, -YEAR_MS]));
+    this.mend();
+    for (const other of others.slice(0, (cluster.ids.length - 1) / 2)) world.crashNode(other);
+    this.restart([id]);
+    runFor(world, READY_MS / 10, () => cluster.isGateOpen(id));
+    this.put(id, "plain", `k${++this.count}`);
+  }
+
   private mend(): void {
     const { world, cluster } = this.sim;
     healLinks(world);
@@ -289,6 +313,6 @@ export function runExpirySeed(seed: number, how: SeedOptions = {}): SeedReport {
     nodeCount: how.nodeCount ?? drawnCount,
     settings: { uploadExpiryMs: DAYS.idle * DAY_MS },
   });
-  const begin = (): SeedPart => new ExpiryRun(sim, rng);
+  const begin = (): SeedPart => new ExpiryRun(sim, rng, new Swarm(seed));
   return runSeed(sim.world, how, { seed, rng, events: EVENTS_MAX, driftMax: 50, begin });
 }

@@ -8,9 +8,12 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { S3Settings } from "../../s3/chunks/deps.ts";
+import { COPY_COUNT } from "../../s3/metadata/schema.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
+import type { Frame } from "../world/network.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { failureCodeOf, outcomeText, type SimS3Request } from "./replies.ts";
@@ -25,7 +28,7 @@ const READY_MS = 60_000;
 
 export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5333_5333);
-  const drawnCount = pickRandom(rng, [3, 3, 4, 5]);
+  const drawnCount = pickRandom(rng, [3, 4, 4, 5]);
   const flushMs = [0, pickRandom(rng, [1, 8, 40])] as const;
   const sim = new S3Sim({
     seed,
@@ -46,7 +49,7 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
   for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
   const begin = (): SeedPart => {
-    const part = s3SeedPart(sim, rng);
+    const part = s3SeedPart(sim, rng, new Swarm(seed));
     const zones = zonesOfSeed(seed);
     if (zones !== null)
       cluster.run(cluster.newest(), function* ({ deps }) {
@@ -60,36 +63,43 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
 export const randomS3Settings = (rng: Prng): Partial<S3Settings> => ({
   blockBytes: BLOCK_BYTES,
   inlineBytes: pickRandom(rng, [0, 8, 8, 24]),
-  goneAfterMs: pickRandom(rng, [500, 3_000, 600_000]),
+  goneAfterMs: pickRandom(rng, [500, 500, 3_000, 600_000]),
   scrubPeriodMs: pickRandom(rng, [3_000, SCRUB_PERIOD_MS, SCRUB_PERIOD_MS]),
 });
 
 /** Starts the nodes, creates the bucket, and returns the S3 clients and faults of a seed run. */
-export function s3SeedPart(sim: S3Sim, rng: Prng): SeedPart {
+export function s3SeedPart(sim: S3Sim, rng: Prng, swarm: Swarm): SeedPart {
   sim.cluster.begin();
   const laneMs = pickRandom(rng, [0, 2, 40]);
   if (laneMs > 0) sim.cluster.laneDelayMs = () => nextBelow(rng, laneMs + 1);
   const isQueued = nextChance(rng, 0.7);
   if (isQueued) sim.useQueue();
-  const actions = new Actions(sim, rng, isQueued ? 0.9 : 0.3);
-  return { act: () => actions.act(), recover: () => recover(sim, nextChance(rng, 0.5)) };
+  const actions = new Actions(sim, rng, swarm, isQueued ? 0.9 : 0.3);
+  return {
+    act: () => actions.act(),
+    strike: (id) => actions.strike(id),
+    recover: () => recover(sim, nextChance(rng, 0.5)),
+  };
 }
+
+type Action = (id: NodeId, key: string) => unknown;
 
 class Actions {
   private readonly sim: S3Sim;
   private readonly rng: Prng;
-  private readonly weighted: readonly ((id: NodeId, key: string) => unknown)[];
+  private readonly weighted: readonly Action[];
+  private readonly faults: readonly Action[];
   /** The fraction of garbage collections that are periodic rounds, and not the operator's. */
   private readonly roundShare: number;
   private onceCount = 0;
 
-  constructor(sim: S3Sim, rng: Prng, roundShare: number) {
+  constructor(sim: S3Sim, rng: Prng, swarm: Swarm, roundShare: number) {
     this.roundShare = roundShare;
     this.sim = sim;
     this.rng = rng;
     const { clients, cluster, world } = sim;
     const size = (): number => nextBelow(rng, pickRandom(rng, [2, 5, 14]) * BLOCK_BYTES);
-    const table: readonly (readonly [number, (id: NodeId, key: string) => unknown])[] = [
+    const table: readonly (readonly [number, Action])[] = [
       [10, (id, key) => clients.put(id, key, size())],
       [2, (id, key) => clients.put(id, key, 4 * BLOCK_BYTES, { cut: nextBelow(rng, 64) })],
       [10, (id, key) => clients.get(id, key, nextChance(rng, 0.2))],
@@ -102,18 +112,29 @@ class Actions {
       [4, () => cluster.ids.map((id) => this.collect(id, nextChance(rng, 0.7)))],
       [1, (id) => sim.scrub(id)],
       [2, () => this.harm()],
-      [2, (id) => this.crash(id)],
+      [1, (id) => this.crash(id)],
+      [6, (id) => this.strike(id)],
       [4, (id) => this.mend(id)],
-      [1, (id) => world.network.cut(id, pickRandom(rng, cluster.ids))],
-      [0.5, (id) => cluster.nodeAt(id) && world.pauseNode(id)],
-      [0.5, (id) => cluster.setFull(id, true)],
-      [0.5, (id) => this.failSync(id)],
-      [1, (id) => this.delayCommand(id, size())],
-      [0.5, (id) => this.delayRepair(id)],
-      [0.5, (id) => this.collectBehind(id, size())],
       [1, () => runFor(world, nextBelow(rng, 3_000))],
     ];
     this.weighted = table.flatMap(([weight, action]) => Array(2 * weight).fill(action));
+    const delayRepair = (): void => this.delayRepair();
+    this.faults = swarm.mix<Action>("faults of S3", [
+      (id) => this.crash(id),
+      (id) => world.network.cut(id, pickRandom(rng, cluster.ids)),
+      (id) => cluster.nodeAt(id) && world.pauseNode(id),
+      (id) => cluster.setFull(id, true),
+      (id) => this.failSync(id),
+      (id) => this.delayCommand(id, size()),
+      (id) => this.delayCompletion(id, size()),
+      delayRepair,
+      delayRepair,
+      (id) => this.collectBehind(id, size()),
+    ]);
+  }
+
+  strike(id: NodeId): void {
+    pickRandom(this.rng, this.faults)(id, pickRandom(this.rng, KEYS));
   }
 
   act(): void {
@@ -176,15 +197,34 @@ class Actions {
       for (const to of cluster.ids) if (world.network.isCut(from, to)) world.network.heal(from, to);
   }
 
+  /** Returns the next commands of a node after `send`, which then do not reach the leader. */
+  private intercept(id: NodeId, withinMs: number, send: () => unknown): Frame[] {
+    const { world } = this.sim;
+    const match = { kind: "paxos.call", from: id, to: "*" };
+    world.network.hold(match);
+    send();
+    runFor(world, withinMs, () => world.network.held.length > 0);
+    return world.network.release(match);
+  }
+
+  /** Delays the completion of an upload until another node has replaced its part. */
+  private delayCompletion(id: NodeId, size: number): void {
+    const { sim } = this;
+    const { world, cluster, clients } = sim;
+    const [key, other] = ["k1", cluster.leader() ?? id];
+    sim.wait([clients.begin(id, key)]);
+    sim.wait([clients.part(id, key, 1, size)]);
+    const frames = this.intercept(id, 500, () => clients.complete(id, key));
+    sim.wait([clients.part(other, key, 1, size)]);
+    clients.uploads.delete(key);
+    for (const frame of frames) world.courier.launch(frame, 1);
+  }
+
   /** Delays a node's PUT commit until the node has given up on it and garbage has been collected. */
   private delayCommand(id: NodeId, size: number): void {
     const { sim, rng } = this;
     const { world, cluster } = sim;
-    const match = { kind: "paxos.call", from: id, to: "*" };
-    world.network.hold(match);
-    sim.clients.put(id, pickRandom(rng, KEYS), size);
-    runFor(world, 500, () => world.network.held.length > 0);
-    const frames = world.network.release(match);
+    const frames = this.intercept(id, 500, () => sim.clients.put(id, pickRandom(rng, KEYS), size));
     if (frames.length > 0) {
       runFor(world, 5_500);
       sim.wait([sim.expire(id)]);
@@ -193,21 +233,24 @@ class Actions {
     for (const frame of frames) world.courier.launch(frame, 1);
   }
 
-  /** Crashes a chunk's holder, and delays the repair's `placed` command until this node has collected garbage. */
-  private delayRepair(id: NodeId): void {
+  /** Crashes a chunk's holder, and delays the repair's `placed` command until its sender has collected garbage. */
+  private delayRepair(): void {
     const { sim, rng } = this;
     const { world, cluster } = sim;
+    if (cluster.ids.length <= COPY_COUNT || cluster.settings.goneAfterMs > 3_000) return;
+    for (const each of cluster.ids) this.mend(each);
+    runFor(world, SETTLE_MS, () => cluster.ids.every((each) => cluster.isGateOpen(each)));
+    const followers = cluster.ids.filter((each) => each !== cluster.leader());
+    const id = pickRandom(rng, followers);
+    sim.wait(KEYS.map((key) => sim.clients.put(id, key, 2 * BLOCK_BYTES)));
     const chunk = sim.checkers.chunks.find(({ holders }) => !holders.includes(id));
-    const victim = chunk?.holders.find((each) => each !== cluster.leader());
-    if (victim === undefined || cluster.settings.goneAfterMs > 3_000) return;
-    sim.wait([sim.clients.put(id, "k2", 1)]);
-    const match = { kind: "paxos.call", from: id, to: "*" };
-    world.network.hold(match);
+    const victim = chunk?.holders.find((each) => followers.includes(each));
+    if (victim === undefined) return;
     world.crashNode(victim);
-    sim.scrub(id);
-    runFor(world, 6_000, () => world.network.held.length > 0);
-    const frames = world.network.release(match);
-    sim.wait([this.collect(id, nextChance(rng, 0.5))]);
+    runFor(world, cluster.settings.goneAfterMs / 2);
+    const frames = this.intercept(id, 6_000, () => sim.scrub(id));
+    for (let left = frames.length > 0 ? 1 + nextBelow(rng, 3) : 0; left > 0; left--)
+      sim.wait([this.collect(id, nextChance(rng, 0.5))]);
     for (const frame of frames) world.courier.launch(frame, 1);
     world.startNode(victim);
   }

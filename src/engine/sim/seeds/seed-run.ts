@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { DEAD_LINK_MS, IDLE_LINK_MS } from "../../host/link-watch.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { diffDisks } from "../world/disk.ts";
@@ -14,11 +14,18 @@ import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
 import { runFaultPhase } from "../world/tape.ts";
 import type { World } from "../world/world.ts";
+import { Moments } from "./moments.ts";
+import { Stragglers } from "./stragglers.ts";
+import { Swarm } from "./swarm.ts";
 
 /** The clients and faults of one service. A seed has one part, or several on the same nodes. */
 export type SeedPart = {
   /** Sends a request, makes a fault or ends one. */
   act(): void;
+  /** Makes a fault at this node, which has just done something unusual (`moments.ts`). */
+  strike?(node: NodeId): void;
+  /** The kinds of request that may come back much later (`stragglers.ts`). */
+  readonly lateKinds?: readonly string[];
   /**
    * Ends the part's faults, and checks that the service recovers and has lost nothing. Returns what is
    * wrong, or throws BrokenInvariant.
@@ -42,8 +49,12 @@ export type SeedPlan = {
 const SMALL_SITE_EVERY = 8;
 /** In such a seed, the chance that a router forgets before an action. */
 const FORGET_CHANCE = 0.01;
+/** The chances that a seed strikes at an unusual moment. */
+const STRIKE_CHANCES = [0, 0.03, 0.1];
 /** The longest life of a forgotten link, which is first used just before TCP would end it, on a slow clock. */
 const REDIAL_MS = 1.05 * (IDLE_LINK_MS + 2 * DEAD_LINK_MS);
+
+export const isSmallSiteSeed = (seed: number): boolean => seed % SMALL_SITE_EVERY === 0;
 
 export function runSeed<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
@@ -52,25 +63,31 @@ export function runSeed<In, Ans, Send, Reply>(
 ): SeedReport {
   const isOpen = (): boolean => world.eventCount < (how.eventsMax ?? events);
   const isBroken = (): boolean => world.violations.length > 0;
+  let moments: Moments | null = null;
   const drift = (): void => {
     const endMs = world.nowMs + driftMs;
-    for (let left = nextBelow(rng, driftMax); left > 0 && !isBroken() && world.step(endMs); left--);
+    if (moments !== null) moments.node = null;
+    const goesOn = (): boolean => moments?.node == null && !isBroken();
+    for (let left = nextBelow(rng, driftMax); left > 0 && goesOn() && world.step(endMs); left--);
   };
   let wrong: string | null;
   let hasForgotten = false;
   how.onWorld?.(world);
-  const isSmallSite = seed % SMALL_SITE_EVERY === 0;
+  const isSmallSite = isSmallSiteSeed(seed);
   world.arePausesSuspends = isSmallSite;
   try {
     const part = begin();
+    moments = watchMoments(world, seed, part);
     const act = (): void => {
       if (isSmallSite && nextChance(rng, FORGET_CHANCE)) {
         world.forgetConnections(world.nodeIds().filter(() => nextChance(rng, 0.7)));
         hasForgotten = true;
       }
-      part.act();
+      if (moments?.node == null) part.act();
+      else part.strike?.(moments.node);
     };
     runFaultPhase({ rng, isOpen, isBroken, drift, act }, how.tape);
+    world.onBoundary = null;
     if (hasForgotten) awaitRedials(world);
     wrong = isBroken() ? null : part.recover();
   } catch (error) {
@@ -81,6 +98,29 @@ export function runSeed<In, Ans, Send, Reply>(
   const { eventCount, trace, violations } = world;
   const violation = violations[0] ?? null;
   return { seed, events: eventCount, traceHash: trace.hash, violation, marks: trace.marks };
+}
+
+/** Shows each mark and message to the moments and the stragglers. Returns null if the part uses neither. */
+function watchMoments<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  seed: number,
+  part: SeedPart,
+): Moments | null {
+  const { lateKinds } = part;
+  if (part.strike === undefined && lateKinds === undefined) return null;
+  const [swarm, rng] = [new Swarm(seed), prng(~seed)];
+  const chance = part.strike === undefined ? 0 : swarm.deal("strikes", STRIKE_CHANCES);
+  const moments = new Moments(rng, chance);
+  const stragglers =
+    lateKinds === undefined || swarm.isOneIn("no stragglers", 3)
+      ? null
+      : new Stragglers(world, rng, lateKinds, swarm.deal("withheld", lateKinds));
+  world.onBoundary = ({ node, kind, what, when }) => {
+    if (when === "before" || (kind !== "mark" && kind !== "send" && kind !== "answer")) return;
+    const isUnusual = moments.see(node, what, world.eventCount);
+    if (kind === "send") stragglers?.onSent(node, what, isUnusual);
+  };
+  return moments;
 }
 
 /** No healing brings a forgotten connection back, so the nodes get the time to find the last dead link. */
@@ -108,6 +148,19 @@ export function replayOldMessage<In, Ans, Send, Reply>(
 ): void {
   const frame = network.lastDelivered({ kind: pickRandom(rng, kinds), from: "*", to: "*" });
   if (frame !== undefined) courier.launch(courier.copyOf(frame), nextBelow(rng, withinMs));
+}
+
+/** Delays each message that is on its way from this node, so that it may arrive after the next election. */
+export function delayMessages<In, Ans, Send, Reply>(
+  { courier }: World<In, Ans, Send, Reply>,
+  rng: Prng,
+  { from, withinMs }: { readonly from: NodeId; readonly withinMs: number },
+): void {
+  for (const { frame, atMs } of courier.frames()) {
+    if (frame.from !== from || atMs === null) continue;
+    courier.pluck(frame);
+    courier.launch(frame, nextBelow(rng, withinMs));
+  }
 }
 
 /** Ends one fault of a running node; if it has none, heals the links. */

@@ -12,8 +12,8 @@ import type { SlowCluster } from "./cluster.ts";
 
 export type LastingFault = {
   readonly name: string;
-  /** Starts the fault, and returns the nodes whose own clients may go unserved. */
-  start(cluster: SlowCluster, rng: Prng): NodeId[];
+  /** Starts the fault, and returns the nodes whose own clients may go unserved. A fault of one node hits `victim`. */
+  start(cluster: SlowCluster, rng: Prng, victim: NodeId): NodeId[];
 };
 
 type NodeFault = (world: AnyWorld, node: NodeId, rng: Prng) => void;
@@ -28,10 +28,9 @@ const onEveryNode = (name: string, make: NodeFault): LastingFault => ({
 
 const onOneNode = (name: string, make: NodeFault): LastingFault => ({
   name,
-  start({ world }, rng) {
-    const node = pickRandom(rng, world.nodeIds());
-    make(world, node, rng);
-    return [node];
+  start({ world }, rng, victim) {
+    make(world, victim, rng);
+    return [victim];
   },
 });
 
@@ -71,11 +70,16 @@ export const LOW_BANDWIDTH_NODE: LastingFault = onOneNode(
   links({ mbitPerSecond: 10 }),
 );
 
+export const LOW_BANDWIDTH_LINKS: LastingFault = onEveryNode(
+  "links of 20 Mbit/s",
+  links({ mbitPerSecond: 20 }),
+);
+
 export const LASTING_FAULTS: readonly LastingFault[] = [
   onEveryNode("flushes of 1 s", flushes([1_000])),
   onEveryNode("flushes of up to 1 s", flushes([0, 300, 600, 1_000])),
   onEveryNode("round trips of 200 ms", links({ delayMs: [100, 100] })),
-  onEveryNode("links of 20 Mbit/s", links({ mbitPerSecond: 20 })),
+  LOW_BANDWIDTH_LINKS,
   onEveryNode("a tenth of a core", (world, node) => world.setCpuShare(node, 10)),
   onOneNode("one stuck disk", (world, node) => world.pauseDisk(node)),
   onOneNode("one very slow disk", flushes([3_000, 8_000, 30_000])),

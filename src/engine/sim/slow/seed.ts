@@ -16,11 +16,17 @@ import { kvReadRequest } from "../paxos/clients.ts";
 import { CLIENT_POLL_MS } from "../rehearse/client.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { assignZonesRequest } from "../seeds/zones.ts";
 import { runFor } from "../world/steer.ts";
 import { BURSTS, type Burst, LONG_WRITES } from "./bursts.ts";
 import { SlowCluster } from "./cluster.ts";
-import { LASTING_FAULTS, type LastingFault, LOW_BANDWIDTH_NODE } from "./faults.ts";
+import {
+  LASTING_FAULTS,
+  type LastingFault,
+  LOW_BANDWIDTH_LINKS,
+  LOW_BANDWIDTH_NODE,
+} from "./faults.ts";
 
 /** The fault begins after about this many events. */
 const CALM_EVENTS = 1_000;
@@ -30,6 +36,8 @@ const SERVED_MS = 120_000;
 const FORCE_AGAIN_MS = 10_000;
 /** Clients write for at least this long under the fault, which outlasts every fixed timeout. */
 const LASTING_MS = 40_000;
+/** A thin link carries the largest burst in this time. */
+const DRAIN_MS = 15_000;
 const WRITE_PAUSE_MS = 3_000;
 /** A node is lost up to this long after its clients have sent a second burst. */
 const INTO_BURST_MS_MAX = 4_000;
@@ -51,11 +59,13 @@ export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   // The numbers of faults and of bursts are coprime, so each fault meets each burst.
   const burst = BURSTS[seed % BURSTS.length];
   invariant(fault !== undefined && burst !== undefined, "a seed selects a fault and a burst");
-  const hasZones = Math.floor(seed / LASTING_FAULTS.length) % 2 === 1;
+  const round = Math.floor(seed / LASTING_FAULTS.length);
+  const hasZones = round % 2 === 1;
+  const hitsPrimary = new Swarm(round).isOneIn(`${fault.name} on the primary`, 2);
   const begin = (): SeedPart => ({
     act: () => void runFor(cluster.world, CLIENT_POLL_MS),
     recover() {
-      const wrong = endure(cluster, rng, fault, burst, hasZones);
+      const wrong = endure(cluster, rng, fault, burst, { hasZones, hitsPrimary });
       return wrong === null ? null : `${wrong}, with ${fault.name}`;
     },
   });
@@ -67,7 +77,7 @@ function endure(
   rng: Prng,
   fault: LastingFault,
   burst: Burst,
-  hasZones: boolean,
+  { hasZones, hitsPrimary }: { readonly hasZones: boolean; readonly hitsPrimary: boolean },
 ): string | null {
   const { world } = cluster;
   const anyNodeBut = (others: readonly NodeId[]): NodeId =>
@@ -76,7 +86,7 @@ function endure(
       world.nodeIds().filter((id) => !others.includes(id)),
     );
   const before = cluster.roleChanges();
-  const struck = fault.start(cluster, rng);
+  const struck = fault.start(cluster, rng, hitsPrimary ? cluster.log.primary : anyNodeBut([]));
   const far = hasZones && struck.length === 1 ? struck[0] : undefined;
   if (far !== undefined) setApart(cluster, far, anyNodeBut(struck));
   const checkPace = (via: NodeId): string | null =>
@@ -85,6 +95,9 @@ function endure(
   const wrong =
     checkServed(cluster, anyNodeBut(struck), "P1") ??
     checkBurst(cluster, anyNodeBut(struck), anyNodeBut(struck), burst) ??
+    (fault === LOW_BANDWIDTH_LINKS
+      ? checkOtherBursts(cluster, () => anyNodeBut([]), burst)
+      : null) ??
     (fault === LOW_BANDWIDTH_NODE ? checkPace(anyNodeBut(struck)) : null) ??
     checkServedUntil(cluster, () => anyNodeBut(struck), endMs);
   if (wrong !== null) return wrong;
@@ -176,6 +189,16 @@ function checkBurst(
     return `P2 a read through ${reader} fails beside ${burst.name}`;
   if (crossings <= burst.crossings * OVERHEAD_MAX) return null;
   return `P2 ${burst.name} through ${via} are sent ${crossings.toFixed(1)} times`;
+}
+
+/** Thin links are what bursts test, so they meet every kind. Each waits for the last copies of the one before. */
+function checkOtherBursts(cluster: SlowCluster, via: () => NodeId, done: Burst): string | null {
+  for (const burst of BURSTS.filter((each) => each !== done)) {
+    runFor(cluster.world, DRAIN_MS);
+    const wrong = checkServed(cluster, via(), "P1") ?? checkBurst(cluster, via(), via(), burst);
+    if (wrong !== null) return wrong;
+  }
+  return null;
 }
 
 /** Checks that one slow node does not throttle a volume. The first burst reveals the node, and the second is timed. */

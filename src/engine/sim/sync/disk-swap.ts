@@ -11,10 +11,12 @@ import { nextBelow, nextChance, type Prng, prng } from "../../base/prng.ts";
 import { mapInBatch } from "../../paxos/cluster/cluster-map.ts";
 import { kvPutRequest, type PaxosClients } from "../paxos/clients.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { runFor } from "../world/steer.ts";
 import type { SyncFaults } from "./faults.ts";
 
-const SHARE = 0.06;
+/** One of this many seeds has the swap, if it has three members. */
+const SWAP_EVERY = 4;
 /** Percentage of a seed's actions that trigger the swap, until it has happened. */
 const PERCENT = 2;
 /** Time for an election, the copy of a small store and a few versions. */
@@ -34,7 +36,7 @@ export class DiskSwap {
     this.clients = clients;
     this.faults = faults;
     this.rng = prng(seed ^ 0x5a4b);
-    this.isDue = nextChance(this.rng, SHARE) && cluster.nodeIds.length === 3;
+    this.isDue = new Swarm(seed).isOneIn("disk swap", SWAP_EVERY) && cluster.nodeIds.length === 3;
   }
 
   maybe(): void {

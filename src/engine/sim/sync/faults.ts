@@ -1,13 +1,13 @@
 /**
  * The faults of a store sync seed, each aimed at a transfer: the leader, provider or requester
  * dies; links fail silently; disks stall, fill up or return wrong data; an operator forces a
- * provider to sync; chunks of a finished transfer are replayed. It draws from the seed's generator
+ * provider to sync; old messages are replayed. It draws from the seed's generator
  * and checks nothing itself.
  */
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
+import { nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { applyBatch } from "../../store/memory.ts";
 import { treeIterate } from "../../store/tree.ts";
@@ -16,7 +16,8 @@ import type { SyncState } from "../../sync/state.ts";
 import type { PaxosCheckers } from "../paxos/checkers.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import { replayOldMessage } from "../seeds/seed-run.ts";
-import { type Frame, PERFECT_LINK } from "../world/network.ts";
+import { Swarm } from "../seeds/swarm.ts";
+import { PERFECT_LINK } from "../world/network.ts";
 import type { SyncCheckers } from "./checkers.ts";
 
 const FAULTS = [
@@ -25,15 +26,16 @@ const FAULTS = [
   "provider",
   "requester",
   "leader",
+  "handover",
   "cut",
   "mute",
+  "crawl",
   "pause",
   "stall",
   "full",
   "force",
   "turn",
   "replay",
-  "echo",
   "damage",
 ] as const;
 type Fault = (typeof FAULTS)[number];
@@ -56,9 +58,9 @@ const REPLAYED_DELTA = [
   "sync.range-digests",
   "sync.range-rows",
 ];
-/** The number of chunks that are kept for a later replay. */
-const KEPT_MAX = 16;
-const ECHO_MS = 30;
+const ASIDE_MS = 1_500;
+/** Over links with this delay, a transfer outlasts an election. */
+const CRAWL_MS = [50, 150] as const;
 /** Chance of a disk loss between two actions: about two per seed. */
 const LOSS_CHANCE = 0.005;
 const SECOND_LOSS_CHANCE = 0.05;
@@ -80,14 +82,12 @@ export class SyncFaults {
   private readonly rng: Prng;
   readonly checkers: SyncCheckers;
   private readonly paxos: PaxosCheckers;
-  private readonly replayed: readonly string[];
+  private readonly kinds: readonly Fault[];
+  readonly replayed: readonly string[];
   /** Only a few seeds corrupt a copy, because chunks are no longer compared afterwards. */
   private readonly maySpoil: boolean;
   /** Whether a fault is waiting for a copy that has a row to corrupt. */
   private spoils = false;
-  /** Whether each new transfer also receives replayed chunks of older transfers. */
-  private echoes = false;
-  private echoed = "";
   /**
    * The random generator for disk losses, or null if this seed has none. It is separate, to leave other
    * seeds alone.
@@ -97,7 +97,6 @@ export class SyncFaults {
   private readonly lost = new Map<NodeId, Uint8Array>();
   /** Nodes that were started with their old disk again, with the IDs of their new disks. */
   private readonly onOldDisk = new Map<NodeId, Uint8Array>();
-  private readonly chunks: { readonly frame: Frame; readonly transfer: string }[] = [];
 
   constructor({ cluster, rng, checkers, paxos, seed, isDelta, mayLoseDisks }: SyncFaultOptions) {
     this.cluster = cluster;
@@ -106,8 +105,9 @@ export class SyncFaults {
     this.replayed = isDelta ? REPLAYED_DELTA : REPLAYED;
     this.maySpoil = nextChance(rng, 0.15);
     this.paxos = paxos;
-    const losses = prng(seed ^ 0x10057);
-    this.losses = mayLoseDisks && nextChance(losses, 0.2) ? losses : null;
+    const swarm = new Swarm(seed);
+    this.kinds = ["laggard", "force", ...swarm.mix("faults of store sync", FAULTS)];
+    this.losses = mayLoseDisks && swarm.isOneIn("lost disks", 4) ? prng(seed ^ 0x10057) : null;
   }
 
   /** Whether this seed loses disks, and with them the promises that they store. */
@@ -115,11 +115,10 @@ export class SyncFaults {
     return this.losses !== null;
   }
 
-  /** Injects a random fault. */
-  make(): void {
+  /** Injects a random fault at this node, unless the fault aims at a role that another node plays. */
+  make(any: NodeId): void {
     const { world, nodeIds } = this.cluster;
-    const kind = pickRandom(this.rng, FAULTS);
-    const any = pickRandom(this.rng, nodeIds);
+    const kind = pickRandom(this.rng, this.kinds);
     const role = this.inRole(kind) ?? any;
     switch (kind) {
       case "laggard":
@@ -131,11 +130,18 @@ export class SyncFaults {
         if (kind !== "laggard" && !this.cluster.isUp(role) && nextChance(this.rng, 0.7))
           world.startNode(role);
         return;
+      case "handover":
+        if (this.cluster.isUp(role))
+          world.request(role, { kind: "paxos.step-aside", forMs: ASIDE_MS });
+        return;
       case "cut":
         world.network.cut(any, pickRandom(this.rng, nodeIds));
         return;
       case "mute":
         world.network.setLink(role, pickRandom(this.rng, nodeIds), { ...PERFECT_LINK, loss: 1 });
+        return;
+      case "crawl":
+        for (const to of nodeIds) world.network.changeLink(role, to, { delayMs: CRAWL_MS });
         return;
       case "pause":
         world.pauseNode(any);
@@ -152,9 +158,6 @@ export class SyncFaults {
       case "turn":
         if (this.cluster.isUp(role)) world.request(role, { kind: "sync.force" });
         return;
-      case "echo":
-        this.echoes = true;
-        return;
       case "damage":
         this.spoils = this.maySpoil;
         return;
@@ -169,30 +172,7 @@ export class SyncFaults {
     const id = this.find(
       ({ requester }) => requester.phase === "copying" || requester.phase === "clearing",
     );
-    const transfer = id === null ? undefined : this.cluster.syncOf(id)?.requester.transfer?.toHex();
-    if (id === null || transfer === undefined) return;
-    this.keep(id);
-    if (this.echoes && this.echoed !== transfer) this.echo(id, transfer);
-    if (this.spoils) this.corruptCopy(id);
-  }
-
-  /** Keeps a recent chunk so that it can be replayed much later. */
-  private keep(id: NodeId): void {
-    const { network, courier } = this.cluster.world;
-    const frame = network.lastDelivered({ kind: "sync.chunk", from: "*", to: id });
-    if (frame === undefined || this.chunks.some((each) => each.frame === frame)) return;
-    const body = courier.decodeRequest(frame);
-    if (body.kind !== "sync.chunk") return;
-    this.chunks.push({ frame, transfer: body.transfer.toHex() });
-    if (this.chunks.length > KEPT_MAX) this.chunks.shift();
-  }
-
-  private echo(id: NodeId, transfer: string): void {
-    const { courier } = this.cluster.world;
-    this.echoed = transfer;
-    for (const { frame, transfer: earlier } of this.chunks)
-      if (frame.to === id && earlier !== transfer)
-        courier.launch(courier.copyOf(frame), nextBelow(this.rng, ECHO_MS));
+    if (id !== null && this.spoils) this.corruptCopy(id);
   }
 
   /** Changes a copied row and gives it a valid checksum, so that only the root digest reveals it. */
@@ -269,10 +249,11 @@ export class SyncFaults {
 
   /** The node that currently plays the role that a fault targets, if any. */
   private inRole(kind: Fault): NodeId | null {
-    if (kind === "leader") return this.cluster.leader();
+    if (kind === "leader" || kind === "handover") return this.cluster.leader();
     if (kind === "provider" || kind === "turn" || kind === "mute")
       return this.find(({ transfers }) => transfers.size > 0);
-    if (kind === "requester") return this.find(({ requester }) => requester.flag !== null);
+    if (kind === "requester" || kind === "crawl")
+      return this.find(({ requester }) => requester.flag !== null);
     return null;
   }
 

@@ -146,6 +146,10 @@ export class SyncPart implements SeedPart {
       this.faults.losesDisks || !isAlone ? nodeIds : leastMajority(nodeIds, prng(seed ^ 0x1ef7));
   }
 
+  get lateKinds(): readonly string[] {
+    return this.faults.replayed;
+  }
+
   recover(): string | null {
     return this.heal() ?? (this.faults.losesDisks ? null : checkNoFalseOldCopy(this.cluster));
   }
@@ -163,9 +167,13 @@ export class SyncPart implements SeedPart {
     if (this.isMoving) this.moves.maybe();
     else if (this.isAlone && !this.faults.losesDisks) this.swap.maybe();
     const roll = nextBelow(this.rng, 100);
-    if (roll < this.faultShare) this.faults.make();
+    if (roll < this.faultShare) this.strike(pickRandom(this.rng, this.cluster.nodeIds));
     else if (roll < this.faultShare + 5) this.revive();
     else this.write();
+  }
+
+  strike(id: NodeId): void {
+    this.faults.make(id);
   }
 
   private write(): void {

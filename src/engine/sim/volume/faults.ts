@@ -1,5 +1,5 @@
 /**
- * The faults of a volume seed. Each seed draws a subset of the kinds, so that some runs have few
+ * The faults of a volume seed. Each seed draws its own mix of the kinds, so that some runs have few
  * kinds of fault and go deep. Faults that destroy a whole copy are in `seed.ts`.
  */
 import type { NodeId } from "../../base/ids.ts";
@@ -7,6 +7,7 @@ import { nextBelow, nextChance, pickRandom } from "../../base/prng.ts";
 import { areaStart } from "../../volume/layers/tree.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { healLinks, healNode, replayOldMessage } from "../seeds/seed-run.ts";
+import type { Swarm } from "../seeds/swarm.ts";
 import { injectBitRot } from "./rot.ts";
 import { FaultSequences, type SequenceOptions } from "./sequences.ts";
 
@@ -37,7 +38,10 @@ const POWER_CUT_POINTS = [
   { kind: "arm", what: "volume.fsync" },
 ] as const;
 
-export type FaultOptions = SequenceOptions & { readonly losesPower: boolean };
+export type FaultOptions = SequenceOptions & {
+  readonly losesPower: boolean;
+  readonly swarm: Swarm;
+};
 
 export class VolumeFaults {
   /** Blocks of which some copy was damaged. Only these may end up unreadable. */
@@ -47,22 +51,23 @@ export class VolumeFaults {
   private readonly syncMs: readonly [number, number];
 
   constructor(options: FaultOptions) {
-    const { cluster, rng, losesPower } = options;
+    const { cluster, rng, losesPower, swarm } = options;
     this.options = options;
-    const share = pickRandom(rng, [0.3, 0.6, 1]);
     const all = [...(losesPower ? POWER_FAULTS : []), ...OTHER_FAULTS];
-    this.kinds = [losesPower ? "power" : "kill", ...all.filter(() => nextChance(rng, share))];
+    this.kinds = [losesPower ? "power" : "kill", ...swarm.mix("faults of volumes", all)];
     this.syncMs = [0, pickRandom(rng, [2, 10, 60])];
     for (const id of cluster.nodeIds) cluster.world.filesOf(id).syncMs = this.syncMs;
   }
 
-  make(): void {
+  /** Makes a fault at this node, or else at any, and most often at the owner. */
+  make(at?: NodeId): void {
     const { cluster, rng, map } = this.options;
     const { world, nodeIds, gate, limits } = cluster;
     const { network } = world;
     const sequences = new FaultSequences(this.options);
     const owner = cluster.ownersOf(map.id)[0]?.state.host.self;
-    const id = owner !== undefined && nextChance(rng, 0.25) ? owner : pickRandom(rng, nodeIds);
+    const id =
+      at ?? (owner !== undefined && nextChance(rng, 0.25) ? owner : pickRandom(rng, nodeIds));
     const copies = { volume: map.id, to: id, stamp: null };
     const fault = pickRandom(rng, this.kinds);
     world.trace.say(`fault: ${fault} ${id}`);
@@ -121,9 +126,8 @@ export class VolumeFaults {
 
   /** Cuts every node's power as a seed's last fault, so that no later write hides the damage. */
   cutAllPower(): void {
-    const { cluster, rng, losesPower } = this.options;
-    if (losesPower)
-      new FaultSequences(this.options).rewriteDuringCheckpoint(pickRandom(rng, cluster.nodeIds));
+    const { cluster, losesPower } = this.options;
+    if (losesPower) new FaultSequences(this.options).rewriteDuringCheckpoint();
     for (const id of cluster.nodeIds) cluster.world.crashNode(id);
   }
 

@@ -85,8 +85,8 @@ export class RemoteAttachments {
       if (!this.refresh()) throw new BrokenInvariant("V17 attach knows no member's admin port");
       this.finish([draw([region]), draw([region]), draw([region])]);
       const roll = nextBelow(rng, 100);
-      if (roll < 15) this.cutPower();
-      else this.current.cut(roll < 25 ? 2 * ANSWERS_MS : cluster.limits.leaseMs);
+      if (roll < 40) this.cutPower();
+      else this.current.cut(roll < 50 ? 2 * ANSWERS_MS : cluster.limits.leaseMs);
       if (nextChance(rng, 0.6)) {
         this.current.killClient();
         this.current = pickRandom(rng, this.all);

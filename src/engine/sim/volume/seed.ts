@@ -15,7 +15,8 @@ import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
-import { drawClockRates, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { drawClockRates, isSmallSiteSeed, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { Swarm } from "../seeds/swarm.ts";
 import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -31,6 +32,7 @@ import { Workload } from "./workload.ts";
 const SEED_EVENTS = 5_000;
 /** The time until every node has noticed the links that broke. */
 const QUIET_MS = 250;
+const AUDIT_CHANCE = 0.4;
 const KIB = 1_024;
 /** The region of the attached clients, between the two regions of `drawRegions`. */
 const VISITED: BlockRange = { first: 100, count: 4 };
@@ -97,6 +99,8 @@ type Extras = {
   readonly hasRemote?: boolean;
   /** Attached clients also make the longest reads and writes that an NBD session makes. */
   readonly hasLongest?: boolean;
+  /** The volume is also audited right after some faults, before later writes hide the damage. */
+  readonly auditsOften?: boolean;
 };
 
 /** Each node's number of lanes (worker threads): one to three in every third seed, and otherwise the default. */
@@ -106,7 +110,11 @@ export const laneCountsForSeed = (seed: number): number[] =>
 export function runVolumeSeed(
   seed: number,
   how: SeedOptions = {},
-  extras: Extras = { hasLongest: seed % 10 === 7 },
+  extras: Extras = {
+    hasLongest: seed % 10 === 7,
+    // An audit cannot heal a forgotten connection.
+    auditsOften: !isSmallSiteSeed(seed) && new Swarm(seed).isOneIn("frequent audits", 2),
+  },
 ): SeedReport {
   const rng = prng(seed ^ 0x701);
   const drawnCount = nextChance(rng, 0.8) ? 3 : 5;
@@ -126,7 +134,7 @@ export function runVolumeSeed(
   });
   drawClockRates(cluster.world, rng);
   const begin = (): SeedPart => {
-    const part = volumeSeedPart(cluster, rng, { isAlone: true, ...extras });
+    const part = volumeSeedPart(cluster, rng, { isAlone: true, swarm: new Swarm(seed), ...extras });
     const zones = zonesOfSeed(seed);
     if (zones !== null)
       cluster.act(cluster.awakeNode(), ({ host }) =>
@@ -150,7 +158,7 @@ export function runVolumeSeed(
 export function volumeSeedPart(
   cluster: VolumeCluster,
   rng: Prng,
-  { isAlone, ...extras }: Extras & { readonly isAlone: boolean },
+  { isAlone, swarm, ...extras }: Extras & { readonly isAlone: boolean; readonly swarm: Swarm },
 ): VolumePart {
   const { nodeIds } = cluster;
   const regions = drawRegions(rng);
@@ -165,7 +173,7 @@ export function volumeSeedPart(
     answer: pickRandom(rng, ["window", ...ANSWER_MODES]),
   });
   const losesPower = !isAlone || nextChance(rng, 0.8);
-  return new VolumePart({ cluster, rng, map, regions, losesPower, ...extras });
+  return new VolumePart({ cluster, rng, swarm, map, regions, losesPower, ...extras });
 }
 
 type Setting = Extras & {
@@ -174,6 +182,7 @@ type Setting = Extras & {
   readonly map: VolumeMap;
   readonly regions: readonly BlockRange[];
   readonly losesPower: boolean;
+  readonly swarm: Swarm;
 };
 
 class VolumePart implements SeedPart {
@@ -221,8 +230,7 @@ class VolumePart implements SeedPart {
   recover(): string | null {
     const { cluster, rng } = this.setting;
     const { world } = cluster;
-    this.faults.endAll();
-    runFor(world, QUIET_MS, () => world.violations.length > 0);
+    this.endFaults();
     this.remote?.drill();
     this.remote?.endClone();
     this.audit.checkContent();
@@ -244,6 +252,21 @@ class VolumePart implements SeedPart {
     return null;
   }
 
+  private endFaults(): void {
+    const { world } = this.setting.cluster;
+    this.faults.endAll();
+    runFor(world, QUIET_MS, () => world.violations.length > 0);
+  }
+
+  strike(id?: NodeId): void {
+    const { cluster, rng, auditsOften } = this.setting;
+    this.faults.make(id);
+    if (!auditsOften || cluster.world.violations.length > 0 || !nextChance(rng, AUDIT_CHANCE))
+      return;
+    this.endFaults();
+    this.audit.checkContent();
+  }
+
   private check(): string | null {
     const { cluster, map } = this.setting;
     const damaged = { blocks: this.faults.rotted.size > 0, journal: this.isJournalDamaged };
@@ -253,7 +276,7 @@ class VolumePart implements SeedPart {
   act(): void {
     const { cluster, rng } = this.setting;
     const roll = nextBelow(rng, 100);
-    if (roll < this.faultShare) this.faults.make();
+    if (roll < this.faultShare) this.strike();
     else if (roll < this.faultShare + this.repairShare) this.faults.endOne();
     else if (this.keeper !== null && nextChance(rng, 0.35)) this.keeper.act();
     else if (this.remote !== null && nextChance(rng, 0.6)) this.remote.act();

@@ -57,11 +57,16 @@ export class FaultSequences {
     this.blackout();
   }
 
+  /** The new owner inherits writes that no client has flushed, and then every node loses power. */
   blackoutAfterTakeover(id: NodeId): void {
-    const { cluster, map } = this.options;
+    const { cluster, rng, map, workload } = this.options;
     const before = this.owner;
+    const client = before && workload.connect(before);
+    for (let count = 0; count < 4; count++) client?.submit(workload.writeOf(workload.drawRange(1)));
     cluster.claim(id, map.id);
-    if (this.workUntil(() => this.owner !== undefined && this.owner !== before)) this.blackout();
+    const hasChanged = (): boolean => this.owner !== undefined && this.owner !== before;
+    if (nextChance(rng, 0.5)) runFor(cluster.world, WAIT_MS, hasChanged);
+    if (this.workUntil(hasChanged)) this.blackout();
   }
 
   /** Every mirror misses one transaction, and only some get the next, before another node claims. */
@@ -100,45 +105,44 @@ export class FaultSequences {
     world.startNode(id);
   }
 
-  /** Rewrites a flushed block just as a mirror's checkpoint starts. Returns early in the checkpoint, or at its end. */
-  rewriteDuringCheckpoint(id: NodeId): void {
+  /** Rewrites a flushed block just as every mirror starts a checkpoint. Returns early in them, or at their end. */
+  rewriteDuringCheckpoint(): void {
     const { cluster, rng, map, workload } = this.options;
     const { world } = cluster;
     const { owner } = this;
     if (owner === undefined) return;
     const client = workload.connect(owner);
-    const range = workload.drawRange(4);
+    const range = workload.drawRange(1);
     const flushed = client.submit({ ...workload.writeOf(range), isFua: true });
     runFor(world, WAIT_MS, () => flushed.outcome !== null);
     // The checkpoint then begins with a sync, during which the rewrite arrives.
     client.submit(workload.writeOf(workload.drawRange(12)));
     runFor(world, SLOW_SYNC_MS);
-    const files = world.filesOf(id);
-    const { syncMs } = files;
-    let isOver = false;
-    files.syncMs = [SLOW_SYNC_MS, SLOW_SYNC_MS];
-    cluster.act(
-      id,
-      (node) => {
-        const mirror = node.localMirror(map.name)?.open;
-        mirror?.tasks.run(mirror.checkpoints.checkpoint(), () => {
-          isOver = true;
-        });
-      },
-      map.name,
-    );
+    let endedCount = 0;
+    for (const id of cluster.nodeIds) {
+      world.filesOf(id).syncMs = [SLOW_SYNC_MS, SLOW_SYNC_MS];
+      cluster.act(
+        id,
+        (node) => {
+          const mirror = node.localMirror(map.name)?.open;
+          mirror?.tasks.run(mirror.checkpoints.checkpoint(), () => endedCount++);
+        },
+        map.name,
+      );
+    }
     client.submit(workload.writeOf(range));
-    runFor(world, nextChance(rng, 0.5) ? WAIT_MS : nextBelow(rng, 2 * SLOW_SYNC_MS), () => isOver);
-    files.syncMs = syncMs;
+    const limitMs = nextChance(rng, 0.5) ? WAIT_MS : nextBelow(rng, 2 * SLOW_SYNC_MS);
+    runFor(world, limitMs, () => endedCount === owner.state.peers.length);
   }
 
-  /** The owner is cut off and keeps its clients, while the other nodes may restart and take over. */
+  /** The owner is cut off or suspended and keeps its clients, while the other nodes may restart and take over. */
   deposeOwner(): void {
     const { cluster, rng, map } = this.options;
     const before = this.owner;
     const others = cluster.nodeIds.filter((id) => id !== before?.state.host.self);
     if (before === undefined || others.length === 0) return;
-    this.isolate(before.state.host.self);
+    if (nextChance(rng, 0.3)) cluster.world.pauseNode(before.state.host.self, true);
+    else this.isolate(before.state.host.self);
     for (const id of nextChance(rng, 0.5) ? others : []) {
       if (cluster.isUp(id)) cluster.kill(id);
       cluster.world.startNode(id);
@@ -152,7 +156,7 @@ export class FaultSequences {
 
   /** One mirror lags and is proposed stale. The owner learns nothing more from Paxos, and dies. */
   dieWhileExcusing(id: NodeId): void {
-    const { cluster, rng } = this.options;
+    const { cluster, rng, workload } = this.options;
     const { world, nodeIds } = cluster;
     const { owner } = this;
     if (owner === undefined) return;
@@ -164,8 +168,10 @@ export class FaultSequences {
       world.network.hold({ kind, from: "*", to: self });
     for (const frame of world.network.release(writesTo(id))) world.courier.launch(frame, 0);
     for (const other of nodeIds) if (other !== id) world.network.hold(writesTo(other));
+    if (this.owner === owner)
+      workload.connect(owner).submit({ ...workload.writeOf(workload.drawRange(4)), isFua: true });
     this.workUntil(() => false, nextBelow(rng, 400));
-    if (cluster.isUp(self)) cluster.kill(self);
+    this.loseOwner(self);
   }
 
   /** Adds a mirror on the node, removes the one that it has, or changes the write quorum. It may be refused. */
@@ -221,11 +227,16 @@ export class FaultSequences {
     const { cluster, rng } = this.options;
     const self = this.owner?.state.host.self;
     if (self === undefined) return;
-    const writes = { kind: "volume.write", from: self, to: "*" };
-    cluster.world.network.hold(writes);
+    cluster.world.network.hold({ kind: "volume.write", from: self, to: "*" });
     this.workUntil(() => false, nextBelow(rng, 300));
+    this.loseOwner(self);
+  }
+
+  /** Kills the owner, loses the writes that were held back from its mirrors, and waits for its successor. */
+  private loseOwner(self: NodeId): void {
+    const { cluster } = this.options;
     if (cluster.isUp(self)) cluster.kill(self);
-    cluster.world.network.release(writes);
+    cluster.world.network.release({ kind: "volume.write", from: self, to: "*" });
     this.workUntil(() => this.owner !== undefined, 2 * WAIT_MS);
   }
 

@@ -222,11 +222,8 @@ export class FrameTransport<In, Ans, Send, Reply> {
     }
   }
 
-  private loseLink(
-    client: Process<In, Ans, Send, Reply> | null,
-    peer: NodeId,
-    afterMs: number,
-  ): void {
+  /** Tells a process that its link to this peer is lost, if it has one. */
+  loseLink(client: Process<In, Ans, Send, Reply> | null, peer: NodeId, afterMs: number): void {
     if (client === null || !client.links.delete(peer)) return;
     const cause = this.host.trace.causes.current;
     this.host.agenda.push(afterMs, { kind: "lost", process: client.id, peer, cause });
