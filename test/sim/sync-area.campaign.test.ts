@@ -119,10 +119,10 @@ describe("seeds", () => {
   });
 
   test("a seed stops where it meets a break, and is the same run up to there", () => {
-    const stop = runSeedToBreak(syncArea, 2, "mark hold.active");
+    const stop = runSeedToBreak(syncArea, 3, "mark hold.active");
     expect(stop?.trace.filter((line) => line.includes("[hold.active]"))).toHaveLength(1);
     expect(stop?.queue.length).toBeGreaterThan(3);
-    expect(runSeedToBreak(syncArea, 2, "mark hold.active")).toEqual(stop);
+    expect(runSeedToBreak(syncArea, 3, "mark hold.active")).toEqual(stop);
     expect(runSeedToBreak(syncArea, 2, "mark sync.disk-full", { eventsMax: 50 })).toBeNull();
     expect(() => runSeedToBreak(syncArea, 2, "mark nothing.such")).toThrow("unknown mark");
     expect(() => runSeedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow(
@@ -134,7 +134,7 @@ describe("seeds", () => {
     const deliver = spyOn(Stepper.prototype, "deliver");
     for (const run of [runPaxosSeed, runSyncSeed]) {
       deliver.mockClear();
-      run(1, { eventsMax: 4_000 });
+      run(3, { eventsMax: 4_000 });
       const joined = deliver.mock.calls.filter(
         ([, event]) => event.kind === "request" && event.more === true,
       );
