@@ -61,6 +61,8 @@ export const watchMutants: readonly Mutant[] = [
     '«before.slice(0, before.indexOf("_") + 1)» + id',
     '""',
   ]),
+  siteBug("sent-object-stays", "a deletion reaches", ["«wasSent && last === null»", "false"]),
+  siteBug("ring-returns-stale", "in a ring", ['«head[ELSEWHERE_HEADER] !== "true"»', "true"]),
   siteBug("survey-blind", "a rebuilt source changes nothing", ['«origin === "other"»))', "false"]),
   siteBug("other-mark-ignored", "later write waits too", ['|| «origin === "other"»)', "false"]),
   siteBug("deletes-for-any-bucket", "in the middle of a comparison", [

@@ -291,6 +291,38 @@ test("a restored site that is copied both ways gets its newer objects back", asy
   expect([await contents(a), await contents(b)]).toMatchObject([newer, newer]);
 });
 
+test("a deletion reaches a restored site, also if the copy that had to send it starts over", async () => {
+  using there = await copied(["anchor"]);
+  const { a, b } = there;
+  using back = await new Copy(b, a).start();
+  await settled(a, b);
+  const restore = a.backUp();
+  back.kill();
+  restore();
+  await until(() => there.isTied);
+  await put(a, "k", "k");
+  await until(() => b.etags.has("k"));
+  await settled(a);
+  await b.user("DELETE", "k");
+  await restart(back);
+  await settled(a, b);
+  expect(await contents(a)).toEqual({ anchor: "anchor", ".cairn-kept/k": "k" });
+});
+
+test("in a ring, a comparison brings no object back to the site that has just deleted it", async () => {
+  using first = await copied([]);
+  const [{ a, b }, c] = [first, new Site("north")];
+  using _second = await new Copy(b, c).start();
+  using last = await new Copy(c, a).start();
+  await put(a, "k", "k");
+  await settled(a, b, c);
+  first.kill();
+  await a.user("DELETE", "k");
+  await restart(last);
+  await told(last, "compared");
+  expect(await contents(a)).toEqual({});
+});
+
 test.each(STORES)(
   "after a failover to %s the later change wins, and the other is listed",
   async (store) => {

@@ -45,6 +45,8 @@ export type Obstacle = {
   readonly writtenMs: number;
   /** The target copies back, and has yet to send it. */
   readonly isUnsent: boolean;
+  /** The target copies back, and has sent it. */
+  readonly wasSent: boolean;
   /** The target is not a Cairn, so what 0.7.0 copied there has no mark. */
   readonly mayLackMark: boolean;
   /** When the source's object was written, or null if the source has none. */
@@ -58,7 +60,7 @@ export type Obstacle = {
 export type Fate = "destroy" | "keep" | "stay" | "hold";
 
 export function fateOf(obstacle: Obstacle, evidence: Evidence, isSourceAccepted: boolean): Fate {
-  const { origin, etag, writtenMs, isUnsent, mayLackMark, rivalMs } = obstacle;
+  const { origin, etag, writtenMs, isUnsent, wasSent, mayLackMark, rivalMs } = obstacle;
   const { stance, replaced, last } = evidence;
   if (replaced.includes(etag)) return "destroy";
   // A source whose machines were all put back to an older copy has the same history, but older objects.
@@ -68,6 +70,8 @@ export function fateOf(obstacle: Obstacle, evidence: Evidence, isSourceAccepted:
   if (stance === "first" && !isUnsent) return "destroy";
   // A source of 0.7.0 does not say what a change replaced, and is followed as that release did.
   if (replaced.includes(null)) return mayLackMark ? "destroy" : "keep";
+  // The source has had it and has moved on, though a comparison has taken the place of that change.
+  if (wasSent && last === null) return "keep";
   return stance === "merge" && writtenMs > (rivalMs ?? last?.timeMs ?? 0) ? "stay" : "keep";
 }
 

@@ -4,6 +4,8 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import {
+  COPIES_BACK_HEADER,
+  ELSEWHERE_HEADER,
   MARK_HEADER,
   UNSENT_HEADER,
   UNSENT_PARAMETER,
@@ -84,7 +86,7 @@ export class Pair {
     const copied = { from, to, wants, has, headers: this.marks.ofChange(evidence.via ?? []) };
     const updates = [...lockUpdates(copied), ...(await tagUpdates(copied))];
     if (updates.length === 0) return;
-    await this.refuseStaleReturn(name, wants, has);
+    if (!(await this.mayReturn(name, evidence, wants, has))) return;
     for (const each of updates) await putAttribute(copied, each);
     await report({ kind: "updated", name });
   }
@@ -123,13 +125,20 @@ export class Pair {
    * An object that came from the target goes back only if no change of it there is still to be sent. That
    * is so after an undo, or when the target has lost it. If both objects would go back, the later one does.
    */
-  private async refuseStaleReturn(name: string, wants: Head, has: Head | null): Promise<void> {
+  private async mayReturn(
+    name: string,
+    evidence: Evidence,
+    wants: Head,
+    has: Head | null,
+  ): Promise<boolean> {
     const { client, bucket: path, prefix } = this.plan.target;
-    if (!this.marks.isEcho(name, viaOf(wants))) return;
-    if (has !== null && this.cameFromHere(name, has) && isLater(wants, has)) return;
+    if (!this.marks.isEcho(name, viaOf(wants))) return true;
+    if (has !== null && this.cameFromHere(name, has) && isLater(wants, has)) return true;
     const query = { [UNSENT_PARAMETER]: prefix + name };
-    if ((await client.headersOf({ method: "HEAD", path, query }))[UNSENT_HEADER] !== "false")
-      throw newerInTarget(objectIn(this.plan.target, name));
+    const head = await client.headersOf({ method: "HEAD", path, query });
+    if (head[UNSENT_HEADER] !== "false") throw newerInTarget(objectIn(this.plan.target, name));
+    // In a ring, the target's next change may be on its way through another site.
+    return evidence.last !== null || head[ELSEWHERE_HEADER] !== "true";
   }
 
   private isSameContent(wants: Head, has: Head): boolean {
@@ -158,6 +167,7 @@ export class Pair {
       ...{ origin: marks.originOf(name, has), etag: bareEtagOf(has) },
       ...{ writtenMs: marks.writtenMsOf(has), rivalMs: wants && Number(wants[WRITTEN_HEADER]) },
       ...{ isUnsent: this.isUnsent(name, has, evidence), mayLackMark: target.identity === null },
+      wasSent: has[COPIES_BACK_HEADER] === "true" && has[UNSENT_HEADER] === "false",
     };
     const fate = fateOf(obstacle, evidence, acceptedSource === placeId(source));
     if (fate === "hold")
@@ -188,7 +198,7 @@ export class Pair {
       throw newerInTarget(to);
     // A target that is filled again has lost its own objects, and its changes wait for their return.
     const isRefill = evidence.stance === "merge" && evidence.via === null;
-    if (!isRefill) await this.refuseStaleReturn(name, wants, has);
+    if (!isRefill && !(await this.mayReturn(name, evidence, wants, has))) return;
     const isObstacle = has !== null && !hasSameData(wants, has);
     if (isObstacle && !(await this.makeWay(name, evidence, wants, has))) return;
     if (has === null && wasDeletedInTarget(evidence, bareEtagOf(wants)))

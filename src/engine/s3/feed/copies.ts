@@ -16,6 +16,7 @@ export const BUCKET_HEADER = "x-cairn-bucket";
 export const HISTORY_HEADER = "x-cairn-history";
 export const WRITTEN_HEADER = "x-cairn-written-ms";
 export const UNSENT_HEADER = "x-cairn-unsent";
+export const COPIES_BACK_HEADER = "x-cairn-copies-back";
 export const ELSEWHERE_HEADER = "x-cairn-sent-elsewhere";
 /** The parameter of HeadBucket that asks about one key or prefix. */
 export const UNSENT_PARAMETER = "cairn-key";
@@ -56,7 +57,12 @@ export const isReaderOfOther = (reader: string, history: string | null): boolean
   history !== null && reader.includes("_") && !reader.startsWith(tagOf(history));
 
 /** The subscriptions of the copies that take this key to the bucket `peer`. */
-const copiesToward = (rows: S3Rows, { id }: Bucket, peer: string, key: string): Subscriber[] =>
+export const copiesToward = (
+  rows: S3Rows,
+  { id }: Bucket,
+  peer: string,
+  key: string,
+): Subscriber[] =>
   subscribersIn(rows, id, ["subscription"]).filter(
     ({ copy }) => copy?.target === peer && key.startsWith(copy.prefix),
   );

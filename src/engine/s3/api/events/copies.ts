@@ -3,6 +3,8 @@
  */
 import {
   BUCKET_HEADER,
+  COPIES_BACK_HEADER,
+  copiesToward,
   ELSEWHERE_HEADER,
   HISTORY_HEADER,
   hasUnsentChange,
@@ -50,6 +52,7 @@ export function objectHeadersForCopy(
     ...identityHeaders(rows, call.bucket),
     [WRITTEN_HEADER]: String(markOf(version)?.writtenMs ?? version.modifiedMs),
     [UNSENT_HEADER]: String(isUnsent(rows, call.bucket, peer, call.key, version)),
+    [COPIES_BACK_HEADER]: String(copiesToward(rows, call.bucket, identity, call.key).length > 0),
   }));
 }
 
