@@ -31,6 +31,8 @@ export async function runSeed(seed: number, layout: string): Promise<void> {
   };
   const sites = Array.from(new Set(LAYOUTS[layout].flat()), (at) => new Site(`site${at}`));
   sites[below(sites.length)].skewMs = [0, 3_600_000, -3_600_000][below(3)];
+  // Only this layout has gaps, after which an empty source would delete nothing.
+  if (layout === "one way") await sites[0].user("PUT", "anchor", { body: "anchor" });
   using stack = new DisposableStack();
   const copies = LAYOUTS[layout].map(([a, b]) => stack.use(new Copy(sites[a], sites[b])));
   for (const copy of copies) await copy.start();
