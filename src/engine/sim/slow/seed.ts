@@ -201,16 +201,26 @@ function checkOtherBursts(cluster: SlowCluster, via: () => NodeId, done: Burst):
   return null;
 }
 
-/** Checks that one slow node does not throttle a volume. The first burst reveals the node, and the second is timed. */
+/**
+ * Checks that one slow node does not throttle a volume. The first burst reveals the node, and the last is
+ * timed. An owner cannot measure its links during a resync, so after one it gets another burst.
+ */
 function checkUnpaced(cluster: SlowCluster, via: NodeId): string | null {
-  for (const limitMs of [SERVED_MS, UNPACED_MS]) {
-    const startMs = cluster.world.nowMs;
+  const { world } = cluster;
+  const checkWithin = (limitMs: number): string | null => {
+    const startMs = world.nowMs;
     const attempts = LONG_WRITES.send(cluster, via);
     waitUntil(cluster, () => attempts.every((attempt) => attempt() === "acknowledged"));
-    const tookMs = cluster.world.nowMs - startMs;
-    if (tookMs >= limitMs) return `P6 long writes through ${via} take ${tookMs} ms`;
-  }
-  return null;
+    const tookMs = world.nowMs - startMs;
+    return tookMs < limitMs ? null : `P6 long writes through ${via} take ${tookMs} ms`;
+  };
+  const resyncCount = (): number => world.trace.marks.get("volume.resync-start") ?? 0;
+  const countBefore = resyncCount();
+  return (
+    checkWithin(SERVED_MS) ??
+    (resyncCount() > countBefore ? checkWithin(SERVED_MS) : null) ??
+    checkWithin(UNPACED_MS)
+  );
 }
 
 /** Puts `far` into a zone of its own, and the other nodes into another. */

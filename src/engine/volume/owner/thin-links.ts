@@ -48,6 +48,8 @@ export class SlowLinkDetector {
     const isPaced = isSlow && period.busyMs >= period.ms / 4;
     // The writes of this node's own clients would cross its links under any owner.
     if (!isPaced || this.newestRemoteWrite() <= period.seq || nowMs < this.restsUntilMs) return;
+    // Only a measurement starts a rest, so that one follows as soon as a stale mirror is back.
+    if (!this.hasEnoughMirrors()) return;
     this.restsUntilMs = nowMs + REST_MS;
     tasks.run(this.leaveIfThin());
   }
@@ -55,6 +57,11 @@ export class SlowLinkDetector {
   private others(): Peer[] {
     const { peers, host } = this.owner;
     return peers.filter((peer) => peer.isReadable && peer.node !== host.self);
+  }
+
+  private hasEnoughMirrors(): boolean {
+    const { map } = this.owner;
+    return this.others().length >= Math.max(2, map.writeQuorum);
   }
 
   private *leaveIfThin(): Task {
@@ -68,9 +75,9 @@ export class SlowLinkDetector {
    * to the next.
    */
   private *isThin(): Task<boolean> {
-    const { node, map } = this.owner;
+    if (!this.hasEnoughMirrors()) return false;
+    const { node } = this.owner;
     const ring = this.others().map((peer) => peer.node);
-    if (ring.length < Math.max(2, map.writeQuorum)) return false;
     const timesMs = yield* allOf([
       ...ring.map((from, at) => timePeerLink(node, from, ring.at(at - 1) as NodeId)),
       ...ring.map((to) => timeOwnLink(node, to)),
