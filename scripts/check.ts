@@ -13,7 +13,7 @@ import { baseOf, commitOf, pathsChangedSince } from "./check/change.ts";
 import { guardsOf } from "./check/guards.ts";
 import { type Inputs, SourceTree, WHOLE_TREE } from "./check/inputs.ts";
 import { CheckMemory } from "./check/memory.ts";
-import { planFor } from "./check/plan.ts";
+import { budgetOf, planFor } from "./check/plan.ts";
 import { CHECKS } from "./tests/checks.ts";
 import { countsText, failuresText, totalOf } from "./tests/report.ts";
 import { runAll } from "./tests/run-all.ts";
@@ -45,9 +45,10 @@ const checkNames = CHECKS.map(([name]) => name);
 const files = filesOfTier("ci");
 const change = { paths, guards: guardsOf(mutants, paths) };
 const fixedSeconds = cpuSecondsOfAll(["build", ...checkNames]);
+const budgetSeconds = budgetOf(fixedSeconds + cpuSecondsOfAll(files)) - fixedSeconds;
 const plan = values.all
   ? { chosen: files, leftOut: [] }
-  : planFor(tree, files, change, { cpuSecondsOf, fixedSeconds });
+  : planFor(tree, files, change, { cpuSecondsOf, budgetSeconds });
 
 const inputsOf = (job: string): Inputs =>
   checkNames.includes(job) ? WHOLE_TREE : tree.inputsOf(job);

@@ -7,8 +7,13 @@ import { kindOf } from "../tests/tiers.ts";
 import type { Guard } from "./guards.ts";
 import { isInput, type SourceTree } from "./inputs.ts";
 
-/** Two cores need nine minutes for this. */
-export const BUDGET_CPU_SECONDS = 1_080;
+/** The check's share of the ci tier's CPU time. Unlike seconds, it means the same whichever machine recorded the times. */
+const BUDGET_SHARE = 1 / 4;
+/** Two minutes on two cores are never worth saving. */
+const BUDGET_SECONDS_MIN = 240;
+
+export const budgetOf = (tierSeconds: number): number =>
+  Math.max(BUDGET_SECONDS_MIN, BUDGET_SHARE * tierSeconds);
 
 /** A changed path that matches calls for the test, if the test reads it. */
 export const SUBJECTS: readonly (readonly [changed: RegExp, file: string])[] = [
@@ -51,12 +56,12 @@ export type Plan = {
   readonly leftOut: readonly string[];
 };
 
-/** `fixedSeconds` is the CPU time of the build and the checks. */
+/** `budgetSeconds` is the CPU time that all files together may take. */
 export function planFor(
   tree: SourceTree,
   files: readonly string[],
   { paths, guards }: Change,
-  { cpuSecondsOf, fixedSeconds }: { cpuSecondsOf(file: string): number; fixedSeconds: number },
+  { cpuSecondsOf, budgetSeconds }: { cpuSecondsOf(file: string): number; budgetSeconds: number },
 ): Plan {
   const rated = files
     .map((file) => {
@@ -86,10 +91,10 @@ export function planFor(
     .sort((a, b) => b.claim - a.claim || b.nearness - a.nearness || a.seconds - b.seconds);
 
   const chosen = new Set(rated.filter(({ file, claim }) => claim > 0 || kindOf(file) === ""));
-  let spent = [...chosen].reduce((sum, { seconds }) => sum + seconds, fixedSeconds);
+  let spent = [...chosen].reduce((sum, { seconds }) => sum + seconds, 0);
   for (const each of rated) {
     if (chosen.has(each) || each.nearness === 0) continue;
-    if (spent + each.seconds > BUDGET_CPU_SECONDS) continue;
+    if (spent + each.seconds > budgetSeconds) continue;
     chosen.add(each);
     spent += each.seconds;
   }

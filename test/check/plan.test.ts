@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { guardsOf } from "../../scripts/check/guards.ts";
 import { SourceTree } from "../../scripts/check/inputs.ts";
-import { BUDGET_CPU_SECONDS, type Plan, planFor, SUBJECTS } from "../../scripts/check/plan.ts";
+import { type Plan, planFor, SUBJECTS } from "../../scripts/check/plan.ts";
 import { filesOfTier, kindOf } from "../../scripts/tests/tiers.ts";
 import type { Mutant } from "../mutants/mutant.ts";
 
@@ -16,7 +16,7 @@ function planOf(path: string, spareSeconds = 0, bugs: readonly Mutant[] = []): P
   const change = { paths: [path], guards: guardsOf(bugs, [path]) };
   return planFor(tree, files, change, {
     cpuSecondsOf: (file) => Number(kindOf(file) !== ""),
-    fixedSeconds: BUDGET_CPU_SECONDS - spareSeconds,
+    budgetSeconds: spareSeconds,
   });
 }
 const slowOf = ({ chosen }: Plan): string[] => chosen.filter((file) => kindOf(file) !== "");
