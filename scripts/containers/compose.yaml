@@ -18,31 +18,30 @@ x-node: &node
   tmpfs: ["/tmp:exec,mode=1777,size=64m"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  ulimits:
-    nofile: 65536
   healthcheck:
     test: cairn node probe || exit 1
     interval: 5s
     timeout: 10s
     start_period: 10m
 
+# The volumes have the long form, since Compose reads `a:/data` as a path on a Windows drive.
 services:
   a:
     <<: *node
     environment: { <<: *settings, CAIRN_NAME: a }
-    volumes: ["a:/data"]
+    volumes: [{ type: volume, source: a, target: /data }]
     ports:
       ["127.0.0.1:7102:7102", "127.0.0.1:7103:7103", "127.0.0.1:7105:7105", "127.0.0.1:7106:7106"]
   b:
     <<: *node
     environment: { <<: *settings, CAIRN_NAME: b }
-    volumes: ["b:/data"]
+    volumes: [{ type: volume, source: b, target: /data }]
     ports:
       ["127.0.0.1:7202:7102", "127.0.0.1:7203:7103", "127.0.0.1:7205:7105", "127.0.0.1:7206:7106"]
   c:
     <<: *node
     environment: { <<: *settings, CAIRN_NAME: c }
-    volumes: ["c:/data"]
+    volumes: [{ type: volume, source: c, target: /data }]
     ports:
       ["127.0.0.1:7302:7102", "127.0.0.1:7303:7103", "127.0.0.1:7305:7105", "127.0.0.1:7306:7106"]
 
