@@ -60,7 +60,8 @@ async function exitStatusOf({
   try {
     return EXIT[(await overviewOf(await resolveCluster(cluster), timeoutMs)).state];
   } catch (error) {
-    if (error instanceof EngineError && error.code === "UNAVAILABLE") return error.row.exit;
+    if (error instanceof EngineError && ["UNAVAILABLE", "NOT_READY"].includes(error.code))
+      return error.row.exit;
     throw error; // A wrong token or address is a mistake in the line, which the user must see.
   }
 }

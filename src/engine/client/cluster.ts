@@ -327,6 +327,8 @@ async function securityIn(
 async function fromNodeFolder(dir: string): Promise<InFiles> {
   const { loadNode } = await import("../node/config/config.ts");
   const { logVkey } = await import("../log/api/reads.ts");
+  const { mustNotAwaitCluster } = await import("../node/config/first-wait.ts");
+  await mustNotAwaitCluster(dir);
   const node = await loadNode(dir);
   const nodes = node.members.map(({ name, admin, log }) => ({
     id: name,

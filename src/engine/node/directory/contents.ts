@@ -8,6 +8,7 @@ import { mergeFilePath } from "../../log/merge/files.ts";
 import { CHUNKS_FOLDER } from "../../s3/chunks/storage/chunks.ts";
 import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
+import { FIRST_WAIT_FILE } from "../config/first-wait.ts";
 import { ROLLBACK_MARKERS } from "../config/rolled-back.ts";
 import { POLICY_FILE } from "../config/witness-config.ts";
 import { AUTO_TLS_FOLDER } from "../tls/auto-files.ts";
@@ -73,6 +74,7 @@ export function nodeDirContents({
       "disks.json",
       "running.json",
       "lock.node",
+      FIRST_WAIT_FILE,
       "last-backup",
       "log.stopped",
       "log.suspect",

@@ -36,6 +36,7 @@ import {
   type NodeSettings,
   parseNodeSettings,
 } from "../config/config.ts";
+import { publishFirstWait } from "../config/first-wait.ts";
 import { createSeedFile, setSeedAside } from "../config/identity-file.ts";
 import { memberLines } from "../config/member-text.ts";
 import { accessRulesOf } from "../config/security-config.ts";
@@ -162,6 +163,7 @@ export async function joinCluster(
   const clients = new ClientPorts(draft(), events, () => {});
   open.defer(await clients.open());
   open.defer(reportToSupervisor(() => room.health()));
+  open.defer(publishFirstWait(dir, () => room.newcomer.report.reason));
   const server = await clients.listen("admin", (request) => room.answer(request));
   open.defer(() => server.close(GRACE_MS));
   const welcome = await toPromise(room.newcomer.join());
