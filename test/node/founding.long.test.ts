@@ -37,6 +37,36 @@ test("two of three nodes wait, and let an ordered start go on", async () => {
   });
 });
 
+test("commands in the directory of a waiting node say what it waits for", async () => {
+  const run = (words: string) => live.bench.run(...words.split(" "), "--cluster", live.path("a"));
+  await eventually(
+    () => run("status"),
+    ({ stderr }) => stderr.includes("has no cluster yet: a new cluster needs every node: c "),
+  );
+  for (const words of ["doctor", "node probe"])
+    expect(await run(words)).toMatchObject({
+      status: 6,
+      stderr: expect.stringContaining("has no cluster yet"),
+    });
+  expect(await run("status -q")).toMatchObject({ status: 6, stderr: "" });
+});
+
+test("a waiting node follows its --peers-file, and one that was killed does not wait", async () => {
+  const file = join(live.bench.folder, "peers");
+  const probe = () => live.bench.run("node", "probe", "--cluster", live.path("e"));
+  writeFileSync(file, `${live.peers("de")}\n`);
+  live.begin("e", "abe", { "peers-file": file });
+  await live.says("e", "needs every node: d ");
+  await live.signal("e", "SIGKILL");
+  expect((await probe()).stderr).toContain("not a node's directory");
+  live.begin("e", "abe", { "peers-file": file });
+  await live.passes("/readyz", "e");
+  writeFileSync(file, live.peers("e"));
+  await live.passes("/health", "e");
+  expect(existsSync(live.path("e", "first-wait"))).toBe(false);
+  await live.loseDisk("e");
+});
+
 test("a third node with a mistake is told the cause, and founds nothing", async () => {
   const wrong = join(live.bench.folder, "wrong");
   writeFileSync(wrong, "another-secret-0123456789");

@@ -8,17 +8,19 @@ import { Readiness } from "../../src/engine/operations/readiness.ts";
 
 /** `results` are those of calling pod-8, pod-9 and pod-10. */
 async function isReady(
-  state: "first start" | "no quorum" | "serves",
+  state: "first start" | "no quorum" | "serves" | "leaves",
   self: string,
   results: string,
   callers: string[] | null = [],
 ): Promise<boolean> {
-  const missing = state === "serves" ? [] : [pendingStep("cluster", "quorum", 0, "")];
+  const missing =
+    state === "serves" || state === "leaves" ? [] : [pendingStep("cluster", "quorum", 0, "")];
+  const map = { settings: [{ id: self, isLeaving: state === "leaves" }] };
   const readiness = new Readiness({
     self,
     monotonicMs: () => 0,
     hasRefilled: () => true,
-    replica: () => ({ isMember: () => true, voteless: () => null }),
+    replica: () => ({ isMember: () => true, voteless: () => null, map: () => map }),
     health: () => ({ ready: missing.length === 0, missing }),
     firstStart: () => (state === "first start" ? { isMistake: false } : null),
     reach: () =>
@@ -28,6 +30,11 @@ async function isReady(
   });
   return (await toPromise(readiness.check())).ready;
 }
+
+test("a node that is being removed is not ready, although it serves", async () => {
+  expect(await isReady("serves", "pod-8", "answers answers answers", ["pod-9"])).toBe(true);
+  expect(await isReady("leaves", "pod-8", "answers answers answers", ["pod-9"])).toBe(false);
+});
 
 test("a node that waits for others to be started lets an ordered start go on", async () => {
   expect(await isReady("first start", "pod-10", "unresolved unresolved answers")).toBe(true);
@@ -69,7 +76,12 @@ test("a node that was ready stays so without one outgoing link, but not without 
     monotonicMs: () => nowMs,
     hasRefilled: () => true,
     isDown: (id) => down.has(id),
-    replica: () => ({ isMember: () => true, voteless: () => null, memberIds: () => names }),
+    replica: () => ({
+      isMember: () => true,
+      voteless: () => null,
+      memberIds: () => names,
+      map: () => ({}),
+    }),
     health: () => ({ ready: true, missing: [] }),
     reach: () =>
       new Future().resolve(new Map(names.map((id) => [id, down.has(id) ? "silent" : "answers"]))),

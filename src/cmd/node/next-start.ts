@@ -24,6 +24,7 @@ export async function previewNextStart(
 ): Promise<StartInputs> {
   const files = [
     options.config,
+    options["peers-file"],
     options["s3-access-key-file"],
     options["s3-secret-key-file"],
     options["s3-identities-file"],

@@ -31,6 +31,13 @@ export const nodeRemove = command({
       description: "remove it even if it holds data that cannot be moved",
     },
     lowerQuorumsOption,
+    {
+      name: "notice",
+      type: "duration",
+      value: "TIME",
+      hasVariable: true,
+      description: "let it serve this long while its `/readyz` fails, so that a balancer drops it",
+    },
     { name: "cancel", type: "flag", description: "keep a member whose removal was interrupted" },
   ],
   errors: [
@@ -60,7 +67,7 @@ export const nodeRemove = command({
     }
     const answers = await fetchStatuses(cluster, ctx.timeoutMs, ctx.logLine);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
-    const request = { id, acceptsLoss, lowerQuorums };
+    const request = { id, acceptsLoss, lowerQuorums, noticeMs: ctx.options.notice };
     const removed = await runOperation(ctx, cluster, (deps) =>
       removeMember({ ...deps, progress: () => createProgressLine(ctx.logLine) }, answers, request),
     );

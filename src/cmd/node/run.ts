@@ -88,9 +88,9 @@ export async function runNode(
   const { startWithAutoRepair } = await import("../../engine/node/daemon/restarts.ts");
   const { EventLog } = await import("../../engine/node/events/event-log.ts");
   const { consoleAddress } = await import("../../engine/node/join/listen.ts");
-  const { singleSettings } = await import("../../engine/node/join/single.ts");
-  const { prepareNode, watchPeers } = await import("../../engine/node/join/start.ts");
+  const { watchPeers } = await import("../../engine/node/join/start.ts");
   const { previewNextStart } = await import("./next-start.ts");
+  const { prepareFromOptions } = await import("./prepare.ts");
   const stdinEnd = ctx.options.stdin ? whenStdinEnds() : new Promise<null>(() => {});
   const stop = new AbortController();
   const { signal } = stop;
@@ -109,9 +109,9 @@ export async function runNode(
     for (const warning of server?.warnings ?? []) events.warn(warning, {});
     if (process.env["CAIRN_S3_SECRET_KEY"] && presets?.key == null)
       events.warn("CAIRN_S3_SECRET_KEY makes no key without CAIRN_S3_ACCESS_KEY", {});
-    const settings = given.isSingle ? await singleSettings(given, events) : given;
-    const node = await prepareNode(settings, events, signal);
-    if (node === null) return;
+    const prepared = await prepareFromOptions(ctx.options, given, events, signal);
+    if (prepared === null) return;
+    const { node, settings } = prepared;
     secrets.push(...ALL_TOKEN_NAMES.map((name) => node[name]));
     let announced: Promise<void> | undefined;
     const notify = (ready: ReadyLine): Promise<void> => {
@@ -123,6 +123,7 @@ export async function runNode(
       merge: !ctx.options["no-merge"],
       keepsLeases: ctx.options["no-lease-expiry"],
       listed: settings.peers ?? undefined,
+      hasPeersFile: Boolean(ctx.options["peers-file"]),
       presets,
       starting: await previewNextStart(ctx.options, settings, translate),
       minio: server && { ...server.mode, onPublicAcl: firstAclWarner(events) },

@@ -52,6 +52,11 @@ export const startOptions = [
     "every node, for an empty directory to found or join their cluster",
   ),
   text(
+    "peers-file",
+    "FILE",
+    "a list that takes the place of --peers, and that a node follows until it has a cluster",
+  ),
+  text(
     "secret-file",
     "FILE",
     "the secret that all nodes share, which is also the admin token by default",
@@ -232,8 +237,19 @@ function portsOf(options: Options): ChosenPorts {
   return ports;
 }
 
+async function withPeersFile(options: Options): Promise<Options> {
+  const file = options["peers-file"];
+  if (!file) return options;
+  const { CONFIG_LIMIT, readText } = await import("../../engine/node/os/read-whole.ts");
+  const peers = await readText(file, CONFIG_LIMIT).catch((cause: Error) => {
+    throw new EngineError("BAD_OPTION", `--peers-file: ${cause.message}`, { cause });
+  });
+  return { ...options, peers: peers.trim() };
+}
+
 /** Builds a node's start settings from options and variables. Throws BAD_OPTION or BAD_CONFIG. */
-export async function startSettingsOf(options: Options): Promise<StartSettings> {
+export async function startSettingsOf(typed: Options): Promise<StartSettings> {
+  const options = await withPeersFile(typed);
   const { mergeConfigValues, parsePeers, readConfigValues, readStoredConfig, isFileGone } =
     await import("../../engine/node/join/settings.ts");
   const { listen, "secret-file": secretFile } = options;

@@ -196,6 +196,8 @@ export const nodeStatus = {
   /** An ID of the node's process, new at each start. Releases up to 0.3.0 omit it and `reserved`. */
   run: optional(text),
   reserved: optional(orNull(reservationSchema)),
+  /** Why a stop of the node waits for its drain, if one does. */
+  stopWait: optional(text),
   /** Whether the node would take over the signing of the log by itself. */
   canTakeOver: optional(flag),
   /** Whether the node knows of unfinished restores and imports. Releases up to 0.4.0 omit it. */

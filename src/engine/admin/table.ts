@@ -152,6 +152,8 @@ export const ROUTES = {
     answer: { reserved: orNull(reservationSchema), isNew: flag },
   },
   "POST /drain/cancel": { body: { id: text, run: someText }, answer: { wasReserved: flag } },
+  "POST /drain/wait": { body: { reason: text }, answer: { isLetGo: flag } },
+  "POST /drain/let-go": { body: {}, answer: { wasWaiting: flag } },
   "GET /finalize": { answer: { isFinalized: flag, obstacle: orNull(text) } },
   "POST /finalize": { body: {}, answer: { wasFinalized: flag } },
 

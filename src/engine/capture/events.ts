@@ -27,7 +27,7 @@ export const ALLOWED_MESSAGES: readonly string[] = [
   ...["this node votes again", "member added", "member removed", "handshake failed"],
   ...["new member invited", "member came back empty, and has a new disk", "cluster founded"],
   ...["admitted to the cluster", "waiting for the other nodes", "node is in the wrong cluster"],
-  ...["restored from a backup; the log may fork", "back after a drain"],
+  ...["restored from a backup; the log may fork", "back after a drain", "a stop waits"],
   ...["zone recorded", "capacities recorded", "secrets read for a backup"],
   ...["sync started", "sync in progress", "sync finished", "sync transfer failed"],
   ...["checking the store", "checking every row", "waiting for a node that can provide the store"],

@@ -95,6 +95,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
   const problems = [
     ...nodeProblems(seen, volumes ?? [], time),
     ...clockProblems(gathered.reports),
+    ...waitingStops(nodes),
     ...Object.values(verdicts).flatMap((verdict) => verdict.problems),
   ];
   if (leader !== null && unfinished === null) problems.push(UNFINISHED_UNKNOWN);
@@ -155,6 +156,19 @@ function oldestScrubs(nodes: readonly ObservedNode[]): ScrubAges {
     }
   return Object.fromEntries(oldest);
 }
+
+const waitingStops = (nodes: readonly ObservedNode[]): Problem[] =>
+  nodes.flatMap(({ id, status }) =>
+    status?.stopWait === undefined
+      ? []
+      : {
+          check: "health",
+          node: id,
+          text: `a stop waits: ${status.stopWait}`,
+          gist: `a stop of node ${id} waits`,
+          fix: `repair what it waits for; in Kubernetes, delete a broken pod to give it a change first. To stop ${id} anyway, run \`cairn node drain ${id} --let-go\``,
+        },
+  );
 
 const UNFINISHED_UNKNOWN: Problem = {
   check: "health",

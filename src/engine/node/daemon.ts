@@ -27,7 +27,9 @@ import { logAddRefusal } from "../operations/members/settings.ts";
 import { pendingStep, pendingStepsOf } from "../operations/missing.ts";
 import type { NodeView } from "../operations/report.ts";
 import { Reservations } from "../operations/reservations.ts";
+import { StopNotice } from "../operations/stop-notice.ts";
 import { Zones } from "../operations/zones.ts";
+import { isLeaving } from "../paxos/cluster/cluster-map.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
@@ -152,6 +154,7 @@ class NodeDaemon implements Daemon, AdminParts {
   finalizer: Finalizer | null = null;
   zones: Zones | null = null;
   reservations: Reservations | null = null;
+  stopNotice: StopNotice | null = null;
   log: LogHost | null = null;
   logKinds: LogKindWatch | null = null;
   private logPort: LogPort | null = null;
@@ -175,6 +178,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.members = new MemberWatch({
       config: this.config,
       listed: options.listed,
+      hasPeersFile: options.hasPeersFile === true,
       events: this.events,
       logLine: options.logLine,
       cutLinks: (members) => this.cutLinks(members),
@@ -182,6 +186,8 @@ class NodeDaemon implements Daemon, AdminParts {
     this.stalls = new StallWatch(this.events);
     this.lifecycle = new Lifecycle(this.node, this.stalls, () => {
       this.missing = [pendingStep("store", "stop", 0, "the node is stopping")];
+      // S3 refuses requests during the handover, so a client that keeps its connection must open another.
+      if (this.lifecycle.isGraceful) this.s3.hangUp();
     });
     this.ended = this.lifecycle.ended;
     this.dataDisks = new DataDisks(node, this.events, this.stalls);
@@ -427,6 +433,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.lifecycle.defer(startZoneChores({ node, zone, zones, replica, log, volumes, events }));
     const reservations = new Reservations({ ...parts, isReady });
     this.reservations = reservations;
+    this.stopNotice = new StopNotice(parts);
     this.lifecycle.defer(startAuthorityChore(this, parts, events));
     this.lifecycle.defer(startUpkeepChores(reservations, log, events));
   }
@@ -518,6 +525,8 @@ class NodeDaemon implements Daemon, AdminParts {
     const { nodeParts, volumes, terms } = this;
     if (!this.lifecycle.isGraceful || this.isClosing || nodeParts === null)
       throw new EngineError("NOT_READY", "the node is starting or stopping");
+    // A balancer no longer sends new connections to a member that leaves, but cannot move the open ones.
+    if (isLeaving(nodeParts.replica.map(), nodeParts.self)) this.s3.hangUp();
     const services = [volumes, this.options.merge ? terms : null].flatMap((each) => each ?? []);
     await toPromise(
       handOverDuties(

@@ -46,21 +46,32 @@ export type DrainResult = {
 };
 export type DrainCancelled = { readonly id: string; readonly wasReserved: boolean };
 
+/** What a drain takes into account. */
+export type DrainScope = {
+  /** Whether the node's present settings must let it start again. */
+  readonly checksStart: boolean;
+  /** Returns the assessment by which the drain judges. */
+  narrow(health: Assessment): Assessment;
+  /** Whether a node is asked about its links and chunk stores. */
+  asks(node: Assessment["nodes"][number]): boolean;
+};
+const EVERYTHING: DrainScope = { checksStart: true, narrow: (health) => health, asks: () => true };
+
 export const drainedText = ({ id }: DrainResult): string => `${id} can be stopped`;
 export const cancelledText = ({ id, wasReserved }: DrainCancelled): string =>
   wasReserved ? `the drain of ${id} is cancelled` : `${id} is not drained`;
 
-const assessed = (deps: CommandDeps): Task<Assessment> =>
+export const assessed = (deps: CommandDeps): Task<Assessment> =>
   fetchAssessment(
     deps,
     deps.cluster.nodes.map((node) => reportSourceOf(deps, node, REPORT_TIMEOUT_MS)),
   );
 
 /** Drains a node. On a timeout or an interruption, it releases its reservation and throws TIMEOUT. */
-export function* drain(deps: CommandDeps, node: AdminNode): Task<DrainResult> {
+export function* drain(deps: CommandDeps, node: AdminNode, scope = EVERYTHING): Task<DrainResult> {
   const { id } = node;
   const { terminal } = deps;
-  const wait = new SpareWait(deps, id);
+  const wait = new SpareWait(deps, id, scope);
   const { reserver } = wait;
   let after: Assessment;
   try {
@@ -101,14 +112,17 @@ class SpareWait {
   readonly reserver: DrainReserver;
   private readonly deps: CommandDeps;
   private readonly id: string;
+  private readonly scope: DrainScope;
   private readonly untilMs: number;
   private noted = "";
-  private isStartChecked = false;
+  private isStartChecked: boolean;
   private areLinksChecked = false;
 
-  constructor(deps: CommandDeps, id: string) {
+  constructor(deps: CommandDeps, id: string, scope: DrainScope) {
     this.deps = deps;
     this.id = id;
+    this.scope = scope;
+    this.isStartChecked = !scope.checksStart;
     this.reserver = new DrainReserver(deps, id);
     this.untilMs = deps.monotonicMs() + deps.timeoutMs;
   }
@@ -118,7 +132,7 @@ class SpareWait {
     const { deps, reserver, id } = this;
     for (; ; yield* sleep(deps, POLL_MS, "drain")) {
       const wasHeld = reserver.isHeld;
-      const health = yield* assessed(deps);
+      const health = this.scope.narrow(yield* assessed(deps));
       const reasons = yield* this.obstaclesIn(health);
       // Reports from before the reservation may still count the previously drained node as available.
       if (reasons.length === 0 && reserver.isHeld && !wasHeld) continue;
@@ -162,7 +176,10 @@ class SpareWait {
   /** Lists the obstacles to the drain, and tries to reserve the node if there are none. */
   private *obstaclesIn(health: Assessment): Task<string[]> {
     const { deps, reserver, id } = this;
-    const others = deps.cluster.nodes.filter((each) => isReachedPeer(health, id, each.id));
+    const asked = health.nodes.filter(this.scope.asks).map((each) => each.id);
+    const others = deps.cluster.nodes.filter(
+      (each) => asked.includes(each.id) && isReachedPeer(health, id, each.id),
+    );
     const stores = yield* joinTasks(
       others.map(function* (each) {
         return {

@@ -9,6 +9,7 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { type Future, spawn, type Task } from "../host/task.ts";
 import type { Health, PendingStep } from "../http/health.ts";
+import { isLeaving } from "../paxos/cluster/cluster-map.ts";
 import { awaitsPeerStart, oneWayReason, type PeerContacts } from "../paxos/cluster/reach.ts";
 import type { Clock } from "./deps.ts";
 import type { RecentCallers } from "./join/callers.ts";
@@ -25,7 +26,7 @@ const SHARED_STEPS: readonly string[] = ["quorum", "secret", "presets", "copies"
 
 export type ReadinessParts = Pick<Clock, "monotonicMs"> & {
   readonly self: string;
-  replica(): Pick<ReplicaView, "isMember" | "voteless" | "memberIds"> | null;
+  replica(): Pick<ReplicaView, "isMember" | "voteless" | "memberIds" | "map"> | null;
   /** Whether the member's chunk store failed to answer when it was last asked. */
   isDown(member: NodeId): boolean;
   /** Whether the node has looked for its missing chunks since its start. Throws an EngineError. */
@@ -106,6 +107,8 @@ export class Readiness {
     const voteless = replica?.isMember() === true ? replica.voteless() : "it has not joined";
     if (voteless !== null)
       return [pendingStep("store", "replace", 0, `this node has no vote: ${voteless}`)];
+    if (replica !== null && isLeaving(replica.map(), self))
+      return [pendingStep("cluster", "leave", 0, "this node is being removed")];
     if (this.hasCaughtUp) return [];
     const copies = damage.map(({ part }) => `its ${part} is being fetched`);
     try {

@@ -7,7 +7,8 @@ import { runOptions } from "../run.ts";
 type RunOption = Extract<(typeof runOptions)[number], { hasVariable: true }>;
 /** The options of `node run` that the service gets as variables. */
 export const serviceOptions = runOptions.filter(
-  (option): option is RunOption => "hasVariable" in option && option.name !== "dir",
+  (option): option is RunOption =>
+    "hasVariable" in option && option.name !== "dir" && option.name !== "peers-file",
 );
 
 export const dryRunOption = {

@@ -17,6 +17,8 @@ import type { Disk } from "../store/disk.ts";
 type Parts = {
   readonly config: LiveConfig;
   readonly listed: readonly Peer[] | undefined;
+  /** Whether `listed` is from a file, which may have gained the new members since. */
+  readonly hasPeersFile: boolean;
   readonly events: EventLog;
   readonly logLine: LineLogger;
   cutLinks(members: readonly NodeId[]): void;
@@ -64,7 +66,7 @@ export class MemberWatch {
   private async relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]> {
     const changed = await taking;
     this.parts.cutLinks(changed);
-    this.checkPeerList();
+    if (!this.parts.hasPeersFile) this.checkPeerList();
     this.moves?.look();
     return changed;
   }

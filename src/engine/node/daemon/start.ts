@@ -34,6 +34,8 @@ export type DaemonOptions = {
   readonly suspicion?: DamageFlag;
   /** The nodes given by `--peers`. If they are set, the primary initialises the log by itself. */
   readonly listed?: readonly Peer[] | undefined;
+  /** Whether `listed` is from a file, which may have changed since. */
+  readonly hasPeersFile?: boolean;
   /** The S3 access key and the buckets that must exist before the node is ready. */
   readonly presets?: Presets | undefined;
   readonly starting?: StartInputs;

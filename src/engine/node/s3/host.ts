@@ -339,6 +339,11 @@ export class S3Host {
     return this.hooks.times.timed("s3", () => this.gateway.answer(request));
   }
 
+  /** Ends the clients' connections, each after its request. New ones are still accepted. */
+  hangUp(): void {
+    void this.lanes?.closeClients(WITHDRAW_GRACE_MS);
+  }
+
   private openLanes(): S3Lanes {
     invariant(this.lanes !== null, "the lanes start before the S3 service");
     return this.lanes;
@@ -361,7 +366,7 @@ export class S3Host {
     if (server === null) return this.bind();
     this.server = null;
     server.stop();
-    void this.openLanes().closeClients(WITHDRAW_GRACE_MS);
+    this.hangUp();
   }
 
   private failed(error: unknown): void {

@@ -30,6 +30,8 @@ export type RemovalRequest = {
   readonly id: string;
   readonly acceptsLoss: boolean;
   readonly lowerQuorums: boolean;
+  /** How long a running member serves at least after its `/readyz` has begun to fail. */
+  readonly noticeMs?: number | undefined;
 };
 
 export type RemovalPlan = RemovalRequest & {

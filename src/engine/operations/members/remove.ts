@@ -5,6 +5,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { CommandDeps } from "../deps.ts";
 import { requestHandover } from "../drain.ts";
@@ -100,6 +101,7 @@ function* markLeaving(removal: RemovalPlan): Task<boolean> {
 function* handOver(removal: RemovalPlan): Task {
   const { id, all, others, member, layout, census, isRunning, acceptsLoss } = removal;
   const { terminal } = all;
+  const noticedMs = all.monotonicMs() + (removal.noticeMs ?? 0);
   const refuse = (why: string | null): void => {
     if (why === null) return;
     if (!acceptsLoss) throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${why}`);
@@ -127,6 +129,11 @@ function* handOver(removal: RemovalPlan): Task {
   // Hand over the leadership first, or removing the leader would force an election.
   const node = all.cluster.nodes.find((each) => each.id === id);
   if (!isRunning || node === undefined) return;
+  const leftMs = noticedMs - all.monotonicMs();
+  if (leftMs > 0) {
+    terminal.logLine(`waiting until no load balancer sends clients to ${id}`);
+    yield* sleep(all, leftMs, "notice");
+  }
   const answer = yield* attempt(requestHandover(all, node));
   if (answer instanceof EngineError)
     terminal.logLine(`${id} handed nothing over, so clients may see a pause: ${answer.message}`);

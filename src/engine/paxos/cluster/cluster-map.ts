@@ -164,6 +164,9 @@ export const placesOf = ({ places }: ClusterMap): Topology => places ?? NO_TOPOL
 export const leavingMembers = ({ settings = [] }: ClusterMap): NodeId[] =>
   settings.flatMap(({ id, isLeaving }) => (isLeaving ? [id as NodeId] : []));
 
+export const isLeaving = (map: ClusterMap, id: string): boolean =>
+  leavingMembers(map).some((each) => each === id);
+
 /** The members that stay, but have begun to give up the storage role and still have it. */
 export const closingStorages = ({ settings = [] }: ClusterMap): string[] =>
   settings.flatMap(({ id, roles, isLeaving, refusesEntries }) =>

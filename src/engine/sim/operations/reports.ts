@@ -77,6 +77,7 @@ export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> 
   canTakeOver: node.services.log.canTakeOver(node.self),
   runsMerge: true,
   reserved: node.reservations.status(),
+  stopWait: node.stopNotice.status() ?? undefined,
   knowsUnfinished: true,
   fingerprint: undefined,
   scrubAgesMs: undefined,

@@ -72,6 +72,8 @@ export const NODE_ROUTES: SimAdminHandlers<RunningNode> = {
   },
   "GET /volumes": (node) => node.inVolumes(serveVolumeList),
   "GET /unfinished": (node, { timeoutMs }) => listUnfinished(node, timeoutMs),
+  "POST /drain/wait": ({ stopNotice }, { body }) => stopNotice.repeat(body),
+  "POST /drain/let-go": ({ stopNotice }) => stopNotice.letGo(),
   "POST /drain/cancel": ({ reservations }, { body }) => reservations.cancel(body),
   *"GET /members"({ ask, replica }, { timeoutMs }) {
     const answer = yield* ask({ kind: "cluster.read" }, timeoutMs);

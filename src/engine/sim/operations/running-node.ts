@@ -21,6 +21,7 @@ import { DISK_STALLED_MS, Monitor, StallDetector } from "../../operations/monito
 import { Readiness } from "../../operations/readiness.ts";
 import { type ReplicaView, replicaView } from "../../operations/replica-view.ts";
 import { Reservations } from "../../operations/reservations.ts";
+import { StopNotice } from "../../operations/stop-notice.ts";
 import { attempt, joinTasks } from "../../operations/tasks.ts";
 import { Zones } from "../../operations/zones.ts";
 import { allMembers } from "../../paxos/cluster/cluster-map.ts";
@@ -65,6 +66,7 @@ export class RunningNode extends SimMachine implements NodeParts {
   /** The damage that the log's scrubber has found and not yet repaired. */
   logDamage: Damage | null = null;
   readonly reservations: Reservations;
+  readonly stopNotice: StopNotice;
   readonly readiness: Readiness;
   readonly callers: RecentCallers = new RecentCallers(this);
   readonly s3Admin: S3Admin = new S3Admin({
@@ -119,6 +121,7 @@ export class RunningNode extends SimMachine implements NodeParts {
     const { self, replica, events, ask, monotonicMs } = this;
     const isReady = (): boolean => this.health().ready;
     this.reservations = new Reservations({ self, run, replica, events, ask, isReady });
+    this.stopNotice = new StopNotice({ monotonicMs, events });
     this.readiness = new Readiness({
       self,
       monotonicMs,

@@ -8,6 +8,7 @@ import type { Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { cancelDrain, cancelledText, drain, drainedText } from "../../operations/drain.ts";
 import { finalizeCluster } from "../../operations/finalize.ts";
+import { awaitStop, letGo, letGoText, stopText } from "../../operations/stop-wait.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { setZone, zoneText } from "../../operations/zones.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
@@ -57,14 +58,17 @@ export function runCommand(
 export const operatorVerbs: readonly Verb<OperatorSim>[] = [
   {
     name: "node drain",
-    usages: ["NODE [cancel] [timeout=10s] [start]"],
+    usages: ["NODE [cancel] [stopping] [let-go] [timeout=10s] [start]"],
     example: "node drain b",
     summary: "wait until the others can do without a node, reserve it, and hand its duties over",
     run(sim, words) {
       const node = adminNodeOf(nodeAmong(sim.store.scenario.nodeIds, words.text("node")));
       const isCancel = words.flag("cancel");
+      const [isStopping, letsGo] = [words.flag("stopping"), words.flag("let-go")];
       return runCommand(sim, words, function* (deps) {
         if (isCancel) return [cancelledText(yield* cancelDrain(deps, node))];
+        if (letsGo) return [letGoText(yield* letGo(deps, node))];
+        if (isStopping) return [stopText(yield* awaitStop(deps, node))];
         return [drainedText(yield* drain(deps, node))];
       });
     },

@@ -164,7 +164,11 @@ const kv: readonly CommandMapping[] = [
   { name: "kv status", verb: "paxos status", args: "[NODE]" },
   { name: "paxos trim", verb: "trim", service: "kv" },
   { name: "node list", spellings: ["node status"], verb: "paxos status" },
-  { name: "node drain", args: "NODE", options: { "--cancel": "cancel", ...TIMEOUT } },
+  {
+    name: "node drain",
+    args: "NODE",
+    options: { "--cancel": "cancel", "--stopping": "stopping", "--let-go": "let-go", ...TIMEOUT },
+  },
   {
     name: "node drain",
     verb: "drain",

@@ -43,6 +43,7 @@ import {
 import { Readiness } from "../../../operations/readiness.ts";
 import { metricsOf, type NodeView, statusOf } from "../../../operations/report.ts";
 import type { Reservations } from "../../../operations/reservations.ts";
+import type { StopNotice } from "../../../operations/stop-notice.ts";
 import type { Zones } from "../../../operations/zones.ts";
 import { allMembers, nonVotersOf } from "../../../paxos/cluster/cluster-map.ts";
 import type { LargeReads } from "../../../paxos/services/large-read.ts";
@@ -115,6 +116,7 @@ export type AdminParts = {
   readonly logKinds: LogKindWatch | null;
   readonly zones: Zones | null;
   readonly reservations: Reservations | null;
+  readonly stopNotice: StopNotice | null;
   readonly members: MemberWatch;
   readonly events: EventLog;
   readonly sampler: StateSampler | null;
@@ -196,6 +198,7 @@ export function adminView(parts: AdminParts): AdminView {
       run: parts.boot,
       knowsUnfinished: true,
       reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
+      stopWait: parts.stopNotice?.status() ?? undefined,
       scrubAgesMs: parts.isClosing ? {} : (parts.scrubs?.agesMs() ?? {}),
       timings: parts.sampler?.timings(),
       fingerprint: fingerprintOf(config.node),
@@ -264,6 +267,8 @@ export function adminView(parts: AdminParts): AdminView {
       "POST /disks/use": ({ body }) => toPromise(parts.dataDisks.accept(body.dir)),
       "POST /drain/reserve": ({ body }) => toPromise(open(parts.reservations).reserve(body)),
       "POST /drain/cancel": ({ body }) => toPromise(open(parts.reservations).cancel(body)),
+      "POST /drain/wait": ({ body }) => open(parts.stopNotice).repeat(body),
+      "POST /drain/let-go": () => open(parts.stopNotice).letGo(),
       "GET /finalize": () => toPromise(open(parts.finalizer).check()),
       "POST /finalize": () => toPromise(open(parts.finalizer).finalize()),
       "GET /members/config": async () => ({
