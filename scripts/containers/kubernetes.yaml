@@ -82,8 +82,8 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # The pause of preStop, and 30 s for the node to hand over.
-      terminationGracePeriodSeconds: 35
+      # A week, for which preStop may wait until the cluster can do without the node.
+      terminationGracePeriodSeconds: 604800
       # The pod's first process then collects the merge's processes if their parent dies.
       shareProcessNamespace: true
       affinity:
@@ -93,6 +93,8 @@ spec:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: cairn
+                # Otherwise the old pods would keep the new ones away once this rule is turned off.
+                matchExpressions: [{ key: cairn/shares-machine, operator: DoesNotExist }]
       containers:
         - name: cairn
           image: "cairn"
@@ -120,18 +122,22 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 300
+            terminationGracePeriodSeconds: 35
           livenessProbe:
             httpGet: { path: /livez, port: admin, scheme: HTTP }
             timeoutSeconds: 10
             failureThreshold: 6
+            terminationGracePeriodSeconds: 35
           readinessProbe:
             httpGet: { path: /readyz, port: admin }
             periodSeconds: 2
             timeoutSeconds: 5
           lifecycle:
-            # The node serves until the Service has stopped sending clients to it.
+            # The node serves until the Service has stopped sending clients to it, and the cluster can do
+            # without it. `cairn status` says why it waits. If the command fails, the pod stops.
             preStop:
-              exec: { command: [sleep, "5"] }
+              exec:
+                command: [sh, -c, 'sleep 5; exec cairn node drain "$CAIRN_NAME" --stopping --timeout 167h']
           resources:
             limits:
               memory: 2Gi

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { $, YAML } from "bun";
 import { version } from "../../package.json";
 import { CHART, MANIFEST, plainManifest } from "../../scripts/containers/write-manifest.ts";
+import { parseDuration } from "../../src/engine/base/units.ts";
 import { parsePeers } from "../../src/engine/node/join/settings.ts";
 import { releasedNode } from "../node/released-settings.ts";
 import { settle } from "../node/started-with.ts";
@@ -93,6 +94,8 @@ helmTest("a setting that is off is given as empty, so a rollback removes it (hel
   expect(Object.keys(variablesOf(off)).filter((name) => variablesOf(off)[name] !== "")).toEqual([
     "CAIRN_NAME",
     "CAIRN_PEERS",
+    "CAIRN_PEERS_FILE",
+    "CAIRN_NOTICE",
     "CAIRN_SECRET_FILE",
     "CAIRN_CONFIG",
   ]);
@@ -160,6 +163,22 @@ helmTest(
   },
 );
 
+helmTest("the number of nodes replaces no pod, and their domain does (helm)", async () => {
+  const pod = podOf(await render(EVERYTHING));
+  expect(podOf(await render(`${EVERYTHING},nodes=5`))).toEqual(pod);
+  expect(podOf(await render(`${EVERYTHING},clusterDomain=other.test`))).not.toEqual(pod);
+});
+
+test("a pod may wait for its drain before it stops, unless a probe ends it", () => {
+  const all = parse(readFileSync(MANIFEST, "utf8"));
+  const { lifecycle, livenessProbe, startupProbe } = nodeOf(all);
+  const [, timeout = ""] = /--stopping --timeout (\S+)$/.exec(lifecycle.preStop.exec.command[2])!;
+  const graceMs = podOf(all)["spec"].terminationGracePeriodSeconds * 1_000;
+  expect(graceMs - parseDuration(timeout)!).toBeGreaterThan(60_000);
+  for (const probe of [livenessProbe, startupProbe])
+    expect(probe.terminationGracePeriodSeconds).toBe(35);
+});
+
 helmTest("only the chosen ports get an address outside Kubernetes (helm)", async () => {
   const all = await render(`${EVERYTHING},extraEnv.CAIRN_LOG_FORMAT=json`);
   const outside = all.filter(({ kind, spec }) => kind === "Service" && spec.type !== undefined);
@@ -178,7 +197,7 @@ helmTest("any release name gives valid node names of its own (helm)", async () =
     const all = await render("nodes=26", release);
     const { name } = ofKind(all, "StatefulSet")["metadata"];
     expect(name).toMatch(/^[a-z][a-z0-9-]*$/);
-    expect(parsePeers(variablesOf(all)["CAIRN_PEERS"]!)[0]).toMatchObject({
+    expect(parsePeers(ofKind(all, "ConfigMap")["data"].peers)[0]).toMatchObject({
       name: `${name}-0`,
       peer: { host: `${name}-0.${name}-nodes.shop.svc.cluster.local` },
     });
@@ -208,7 +227,8 @@ helmTest("the rules are those of the manual, and the dashboard stays whole (helm
   expect(ofKind(all, "PrometheusRule")["spec"]).toEqual(
     YAML.parse(readFileSync(join(CHART, "../../docs/alerts.yml"), "utf8")),
   );
-  expect(JSON.parse(ofKind(all, "ConfigMap")["data"]["cairn.json"])).toEqual(
+  const dashboard = all.find(({ metadata }) => metadata.name === "cairn-dashboard")!;
+  expect(JSON.parse(dashboard["data"]["cairn.json"])).toEqual(
     await Bun.file(join(CHART, "files/dashboard.json")).json(),
   );
 });

@@ -51,6 +51,16 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 {{- end }}
 
+{{/* The value of a variable, from [ROOT, KEY], where the key is `peers` or `addresses`. */}}
+{{- define "cairn.listValue" -}}
+{{- $root := index . 0 -}}
+{{- if $root.Values.plainManifest -}}
+value: {{ include (print "cairn." (index . 1)) $root }}
+{{- else -}}
+valueFrom: { configMapKeyRef: { name: {{ include "cairn.name" $root }}-peers, key: {{ index . 1 }} } }
+{{- end -}}
+{{- end }}
+
 {{/* Not empty if the nodes speak TLS. */}}
 {{- define "cairn.hasTls" -}}
 {{ if or .Values.tls.auto .Values.tls.secretName }}true{{ end }}

@@ -21,19 +21,26 @@ spec:
   template:
     metadata:
       labels: {{- include "cairn.labels" . | nindent 8 }}
+        {{- if not .Values.oneNodePerMachine }}
+        cairn/shares-machine: "true"
+        {{- end }}
         {{- with omit .Values.podLabels "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
         # The file of CAIRN_CONFIG. Unlike a ConfigMap, it changes with each pod in its turn.
         cairn/config: | {{- include "cairn.config" . | trim | nindent 10 }}
+        {{- if not .Values.plainManifest }}
+        # A member reads its peers only when it starts, so new host names must replace the pods.
+        cairn/domain: {{ include "cairn.domain" . }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       {{- include "cairn.pod" . | nindent 6 }}
-      # The pause of preStop, and 30 s for the node to hand over.
-      terminationGracePeriodSeconds: 35
+      # A week, for which preStop may wait until the cluster can do without the node.
+      terminationGracePeriodSeconds: 604800
       # The pod's first process then collects the merge's processes if their parent dies.
       shareProcessNamespace: true
       {{- if .Values.oneNodePerMachine }}
@@ -43,6 +50,8 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {{- include "cairn.labels" . | nindent 18 }}
+                # Otherwise the old pods would keep the new ones away once this rule is turned off.
+                matchExpressions: [{ key: cairn/shares-machine, operator: DoesNotExist }]
       {{- end }}
       {{- if .Values.zones.enabled }}
       topologySpreadConstraints:
@@ -67,8 +76,10 @@ spec:
             - name: CAIRN_NAME
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
-            - { name: CAIRN_PEERS, value: {{ include "cairn.peers" . | quote }} }
-            - { name: ADDRESSES, value: {{ include "cairn.addresses" . | quote }} }
+            - name: CAIRN_PEERS
+              {{ include "cairn.listValue" (list . "peers") }}
+            - name: ADDRESSES
+              {{ include "cairn.listValue" (list . "addresses") }}
             - { name: TARGET, value: {{ .Values.backup.target | quote }} }
             - { name: BACKUP, value: {{ int .Values.restore.backup | default "" | quote }} }
             {{- if $tls.auto }}
@@ -94,7 +105,13 @@ spec:
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
             - name: CAIRN_PEERS
-              value: {{ include "cairn.peers" . }}
+              {{ include "cairn.listValue" (list . "peers") }}
+            {{- if not .Values.plainManifest }}
+            # A node that has no cluster yet follows this file, so a first install can be corrected.
+            - { name: CAIRN_PEERS_FILE, value: /etc/cairn-peers/peers }
+            # For `cairn node remove`: the readiness probe fails three times within this time.
+            - { name: CAIRN_NOTICE, value: 20s }
+            {{- end }}
             - { name: CAIRN_SECRET_FILE, value: /etc/cairn/secret }
             - { name: CAIRN_CONFIG, value: /etc/cairn-config/config.toml }
             {{- range $token, $isOn := .Values.tokens }}
@@ -151,10 +168,12 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 300
+            terminationGracePeriodSeconds: 35
           livenessProbe:
             {{ $isAlive }}
             timeoutSeconds: 10
             failureThreshold: 6
+            terminationGracePeriodSeconds: 35
           readinessProbe:
             {{- if $hasTls }}
             # Unlike the kubelet, this command verifies the certificate, so a wrong one stops a rollout.
@@ -166,14 +185,19 @@ spec:
             {{- end }}
             timeoutSeconds: 5
           lifecycle:
-            # The node serves until the Service has stopped sending clients to it.
+            # The node serves until the Service has stopped sending clients to it, and the cluster can do
+            # without it. `cairn status` says why it waits. If the command fails, the pod stops.
             preStop:
-              exec: { command: [sleep, "5"] }
+              exec:
+                command: [sh, -c, 'sleep 5; exec cairn node drain "$CAIRN_NAME" --stopping --timeout 167h']
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secret, mountPath: /etc/cairn, readOnly: true }
             - { name: config, mountPath: /etc/cairn-config, readOnly: true }
+            {{- if not .Values.plainManifest }}
+            - { name: peers, mountPath: /etc/cairn-peers, readOnly: true }
+            {{- end }}
             - { name: tmp, mountPath: /tmp }
             {{- if $tls.secretName }}
             - { name: tls, mountPath: /etc/cairn-tls, readOnly: true }
@@ -197,6 +221,10 @@ spec:
                 fieldRef: { fieldPath: "metadata.annotations['cairn/config']" }
         - name: tmp
           emptyDir: { sizeLimit: 64Mi }
+        {{- if not .Values.plainManifest }}
+        - name: peers
+          configMap: { name: {{ $name }}-peers }
+        {{- end }}
         {{- with $tls.secretName }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
