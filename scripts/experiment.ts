@@ -14,6 +14,7 @@ import { backupExperiments } from "../test/backup/experiments.ts";
 import { plansExperiment } from "../test/capture/plans-run.ts";
 import { writeReport } from "../test/compare/report.ts";
 import { runCompare } from "../test/compare/run.ts";
+import { containersExperiment } from "../test/containers/lab/experiment.ts";
 import { flipExperiment } from "../test/faults/flip-experiment.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -263,6 +264,7 @@ const experiments: readonly Experiment[] = [
   ...volumeExperiments(outcomeOf),
   ...backupExperiments(outcomeOf),
   ...labExperiments(outcomeOf),
+  containersExperiment,
   {
     name: "arm64",
     description:

@@ -5,26 +5,20 @@
  *
  * `--ci-passed=HASH` says that CI has passed on this very commit, so the step `ci` does not repeat it.
  */
-import { existsSync, mkdirSync } from "node:fs";
-import { homedir } from "node:os";
-import { join } from "node:path";
 import { runUpgrade } from "../test/node/rolling.ts";
 import { compareRequests } from "../test/release/requests.ts";
 import { checkTreeIs } from "../test/release/tested-commit.ts";
 import { checkVerbs } from "../test/release/verbs.ts";
-import { LAST_RELEASE } from "./last-release.ts";
+import { buildLastRelease, RELEASE_BINARY, RELEASE_TREE } from "./built-release.ts";
 
-const CACHE = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
-const TREE = join(CACHE, "cairn-ci", `release-${LAST_RELEASE}`);
-const BINARY = join(TREE, "dist", "cairn");
 const CI_PASSED = "--ci-passed=";
 
 /** Each step returns the lines of its report, or throws. */
 const STEPS: Readonly<Record<string, () => Promise<string[]> | string[]>> = {
-  requests: () => compareRequests(BINARY),
-  upgrade: () => runUpgrade(BINARY),
-  verbs: () => checkVerbs(TREE),
-  manual: () => runTier(["ci", "test/docs/"], { MANUAL_ROOT: TREE }),
+  requests: () => compareRequests(RELEASE_BINARY),
+  upgrade: () => runUpgrade(RELEASE_BINARY),
+  verbs: () => checkVerbs(RELEASE_TREE),
+  manual: () => runTier(["ci", "test/docs/"], { MANUAL_ROOT: RELEASE_TREE }),
   campaign: () => runTier(["campaign"]),
   ci: () => (testedHash === undefined ? runTier(["ci"]) : acceptCi(testedHash)),
 };
@@ -44,7 +38,7 @@ if (testedHash !== undefined)
     process.stderr.write(`${error.message}\n`);
     process.exit(2);
   });
-if (!existsSync(BINARY)) await buildLastRelease();
+await buildLastRelease();
 
 const verdicts: string[] = [];
 for (const [name, run] of Object.entries(STEPS)) {
@@ -62,12 +56,6 @@ for (const [name, run] of Object.entries(STEPS)) {
   verdicts.push(`${name}: ${verdict} in ${Math.round((performance.now() - startMs) / 1_000)} s\n`);
 }
 process.stdout.write(`\n${verdicts.join("")}`);
-
-async function buildLastRelease(): Promise<void> {
-  mkdirSync(TREE, { recursive: true });
-  await Bun.$`git archive ${LAST_RELEASE} | tar -x -C ${TREE}`;
-  await Bun.$`npm run build`.cwd(TREE);
-}
 
 async function acceptCi(hash: string): Promise<string[]> {
   await checkTreeIs(hash, ".");

@@ -15,7 +15,8 @@ jobs:
     container:
       image: node:20-bookworm
       # As in ci.yml. Podman keeps its images in a volume, since one overlay cannot lie on another.
-      options: --privileged --init
+      # The container lab needs the host's cgroups, since the job's own hand down no controllers.
+      options: --privileged --init --cgroupns=host
       volumes:
         - /var/lib/containers
     steps:

@@ -19,10 +19,11 @@ import { kindOf } from "./tiers.ts";
 const WORKER_COUNT = Math.max(2, availableParallelism());
 const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
 /**
- * These campaign files keep two cores busy. Beside another file, nodes would take each other for silent. The nodes in
- * containers share one cgroup, and so get the share of a single program.
+ * These campaign files keep two cores busy. Beside another file, nodes would take each other for silent. The container
+ * lab runs a whole Kubernetes.
  */
-const RUNS_ALONE = /^test\/(limits\/\w+|faults\/(zones|containers)|node\/retire)\.campaign\./;
+const RUNS_ALONE =
+  /^test\/(limits\/\w+|faults\/zones|containers\/engines|node\/retire)\.campaign\./;
 /** At the lowest priority, a job would hardly move beside other busy programs. */
 const LOW_PRIORITY = ["nice", "-n", "10"];
 /** These lie below the ports of outgoing connections. */
