@@ -1,8 +1,10 @@
 /** What `/readyz` makes of the members that a node can call, and of those that call it. */
 
 import { expect, test } from "bun:test";
+import { EngineError } from "../../src/engine/base/errors.ts";
 import { Future, toPromise } from "../../src/engine/host/task.ts";
 import { classifyFetchError } from "../../src/engine/node/join/exchange.ts";
+import { Newcomer } from "../../src/engine/operations/join/newcomer.ts";
 import { pendingStep } from "../../src/engine/operations/missing.ts";
 import { Readiness } from "../../src/engine/operations/readiness.ts";
 
@@ -30,6 +32,34 @@ async function isReady(
   });
   return (await toPromise(readiness.check())).ready;
 }
+
+test("a node that asks for admission lets a start go on only if the members lack a majority", async () => {
+  const passesAfter = async (code: EngineError["code"]): Promise<boolean> => {
+    const round = new Map<string, object>([
+      ["a", { kind: "member", name: "a", cluster: "c0ffee" }],
+      ["b", { kind: "empty", name: "b", birth: "01", terms: "" }],
+      ["c", { kind: "unresolved", detail: "has no address" }],
+    ]);
+    let hasPaused = false;
+    const deps = {
+      name: "b",
+      monotonicMs: () => 0,
+      mark: () => {},
+      askRound: () => new Future().resolve(round),
+      askEntry: () => new Future().resolve(new EngineError(code, "not now")),
+      isStopping: () => hasPaused,
+      pause: () => {
+        hasPaused = true;
+        return new Future().resolve(undefined);
+      },
+    };
+    const newcomer = new Newcomer(deps, "01", "");
+    await toPromise(newcomer.join());
+    return newcomer.isAwaitingStart;
+  };
+  expect(await passesAfter("PAXOS_NO_QUORUM")).toBe(true);
+  expect(await passesAfter("UNAVAILABLE")).toBe(false);
+});
 
 test("a node that is being removed is not ready, although it serves", async () => {
   expect(await isReady("serves", "pod-8", "answers answers answers", ["pod-9"])).toBe(true);

@@ -33,6 +33,8 @@ export type NewcomerDeps<Said extends FounderReport, Welcome> = FirstStartDeps &
   foundingConfig(round: PollRound<Said>): Welcome;
 };
 
+type AdmissionWait = FoundingWait & { readonly lacksMajority: boolean };
+
 const reachIn = (round: PollRound): PollRound<Reachability> =>
   new Map(
     [...round].map(([name, reasons]) => [name, "detail" in reasons ? reasons.kind : "answers"]),
@@ -86,7 +88,10 @@ export class Newcomer<Said extends FounderReport, Welcome> {
     if (outcome.kind === "admitted") return outcome.welcome;
     this.report.waits(outcome);
     const contacts = { self: deps.name, reach: reachIn(round), callers };
-    this.isAwaitingStart = !outcome.isMistake && awaitsPeerStart(contacts, { isFirstStart: true });
+    // A cluster with a majority needs no further node, and would send its clients to this one.
+    const needsOthers =
+      "lacksMajority" in outcome ? outcome.lacksMajority === true : !outcome.isMistake;
+    this.isAwaitingStart = needsOthers && awaitsPeerStart(contacts, { isFirstStart: true });
     yield* deps.pause(ROUND_MS);
     return null;
   }
@@ -129,7 +134,7 @@ export class Newcomer<Said extends FounderReport, Welcome> {
 
   private *enter(
     members: readonly string[],
-  ): Task<{ kind: "admitted"; welcome: Welcome } | FoundingWait> {
+  ): Task<{ kind: "admitted"; welcome: Welcome } | AdmissionWait> {
     const { deps } = this;
     const refusals: EngineError[] = [];
     for (const member of members) {
@@ -151,6 +156,7 @@ export class Newcomer<Said extends FounderReport, Welcome> {
       kind: "wait",
       reason: `the members have not admitted it: ${reasons}`,
       isMistake: false,
+      lacksMajority: refusals.some(({ code }) => code === "PAXOS_NO_QUORUM"),
     };
   }
 }
