@@ -140,6 +140,9 @@ labTest(
     expect((await space.run(`${UPGRADE} --set nodes=3`)).output).toContain("would stop the member");
     expect(await step(manualBlock("shrink"))).toContain("3 of 3 nodes voting");
     expect(await space.podIds()).toEqual(staying);
+    // The rollback's hook counts a pod for as long as DNS remembers it.
+    const gone = `cairn-3.cairn-nodes.${space.name}.svc.cluster.local`;
+    await space.until(`! lab on m1 getent hosts ${gone}`);
     await step("helm rollback cairn 1");
     expect(await space.cairn("--version")).not.toContain(version);
     await writers.stop();
