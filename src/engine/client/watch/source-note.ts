@@ -9,7 +9,7 @@ import { headOf, objectIn, type WatchedPlace } from "./place.ts";
 
 export const NOTE_NAME = ".cairn-source";
 const TEXT =
-  "Keep this object. It stops `cairn s3 sync --watch` from emptying this bucket after its source is rebuilt.\n";
+  "Keep this object. It stops Cairn's watched copy from emptying this bucket after its source is rebuilt.\n";
 
 export class SourceNote {
   private readonly target: WatchedPlace;
