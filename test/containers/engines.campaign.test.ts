@@ -210,6 +210,24 @@ labTest("a pod that waits can be let go, and holds up no uninstall", async (spac
   await space.must("helm uninstall cairn && kubectl wait pods --all --for delete --timeout 3m");
 });
 
+labTest(
+  "two pods that wait for a third keep the quorum, and hold up no uninstall",
+  async (space) => {
+    await space.must(INSTALL);
+    await space.settled();
+    await space.must(`${BREAK_FIRST_POD}\nkubectl delete pod cairn-1 cairn-2 --wait=false`);
+    for (const pod of ["cairn-1", "cairn-2"])
+      await space.until(`kubectl logs ${pod}`, `${pod} cannot be stopped yet`);
+    // These writes take longer than a node keeps up a useless wait.
+    await space.must(
+      "for n in $(seq 40); do kubectl exec cairn-1 -- cairn kv put n $n; sleep 1; done",
+    );
+    expect(await space.cairn("kv get n", "cairn-2")).toBe("40");
+    await space.must("kubectl exec cairn-1 -- curl -sf cairn:7102/readyz");
+    await space.must("helm uninstall cairn && kubectl wait pods --all --for delete --timeout 3m");
+  },
+);
+
 labTest("the last release's chart is not upgraded while a pod is down", async (space) => {
   await installLastRelease(space);
   await space.must(BREAK_FIRST_POD);

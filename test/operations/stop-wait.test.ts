@@ -1,6 +1,7 @@
 /** What `cairn node drain --stopping` waits for, and when it gives up. */
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
+import { immediateTask } from "../../src/engine/host/task.ts";
 import { StopNotice } from "../../src/engine/operations/stop-notice.ts";
 import { awaitStop } from "../../src/engine/operations/stop-wait.ts";
 import { QUIET_METRICS } from "../admin/made-up.ts";
@@ -8,8 +9,10 @@ import { B, MadeUpCluster, NODES } from "./made-up-cluster.ts";
 
 type Provoke = (cluster: MadeUpCluster) => unknown;
 
-const stopB = (cluster: MadeUpCluster): unknown =>
-  cluster.run(awaitStop({ ...cluster.deps, timeoutMs: 50_000 }, B));
+function stopB(cluster: MadeUpCluster, nameless = ""): unknown {
+  const isNameGone = ({ id }) => immediateTask(() => nameless.includes(id));
+  return cluster.run(awaitStop({ ...cluster.deps, timeoutMs: 50_000, isNameGone }, B));
+}
 
 function change({ statuses }: MadeUpCluster, changes: object): void {
   for (const { id } of NODES) statuses[id] = changes;
@@ -64,14 +67,28 @@ test.each<[string, Provoke]>([
     ({ answers }) => (answers["b GET /status"] = new EngineError("TLS_UNTRUSTED", "expired")),
   ],
   [
-    "every other node is down or stopping",
-    ({ statuses }) => (statuses["a"] = { ...statuses["a"], stopWait: "c is down" }),
+    "every other node is being stopped",
+    (cluster) => {
+      cluster.reserved = { id: "c", run: "1" };
+      cluster.statuses["a"] = { ...cluster.statuses["a"], stopWait: "c is down" };
+    },
   ],
 ])("a stop goes ahead without a drain once, for 20 s, %s", (notDrained, provoke) => {
   const cluster = withoutC();
   provoke(cluster);
   expect(stopB(cluster)).toEqual({ id: "b", notDrained });
   expect(cluster.nowMs).toBeGreaterThanOrEqual(20_000);
+});
+
+test("two stops both wait for a node that has failed, until the others' names are gone", () => {
+  const stopWithout = (names: string): unknown => {
+    const cluster = withoutC();
+    cluster.statuses["a"] = { ...cluster.statuses["a"], stopWait: "c is down" };
+    return stopB(cluster, names);
+  };
+  expect(stopWithout("c")).toContain("b cannot be stopped yet");
+  const notDrained = "the other nodes have lost their host names";
+  expect(stopWithout("ac")).toEqual({ id: "b", notDrained });
 });
 
 test("a node that the others do not hear does not wait for another's reservation", () => {

@@ -1,15 +1,17 @@
 {{- $name := include "cairn.name" . }}
 {{- $next := printf "%s-%d" $name (int .Values.nodes) -}}
 # A rollback renders no template, so this Job refuses one that would stop members.
+# `helm template` prints it too, and a Job cannot be changed, so other values give it another name.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-rollback-keeps-members
+  name: {{ $name }}-rollback-keeps-members-{{ list .Values .Chart.Version | toJson | sha256sum | trunc 6 }}
   annotations:
     helm.sh/hook: pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
+  activeDeadlineSeconds: 600
   ttlSecondsAfterFinished: 3600
   template:
     spec:

@@ -3,9 +3,12 @@
  * it hand over its duties (docs/operations.md). It never stops the node.
  */
 
+import { lookup } from "node:dns/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import { namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
+import { type Task, taskOf } from "../../engine/host/task.ts";
+import type { AdminNode } from "../../engine/operations/admin-calls.ts";
 import { cancelDrain, cancelledText, drain, drainedText } from "../../engine/operations/drain.ts";
 import { awaitStop, letGo, letGoText, stopText } from "../../engine/operations/stop-wait.ts";
 import { runOperation } from "../cli/operate.ts";
@@ -15,7 +18,7 @@ export const nodeDrain = command({
   name: "node drain",
   summary: "Prepare a node for a stop, and wait until the others can do without it",
   details:
-    "Exits with 0 once every service and every volume would keep its quorum without the node, and its settings would let it start again. Until then it reports what it waits for, and exits with 6 at the timeout.\nThe node hands over the leadership, its volumes and, with automatic failover, the log. It keeps serving, and avoids the leadership for ten minutes.\nThe node is reserved until it has restarted and serves, or is removed or replaced. Meanwhile a drain of another node waits.\nWith --stopping, it does not wait for a quorum that is lost or has no member to spare, and `cairn status` shows why it waits. It also exits with 0 once, for 20 s, the cluster has had no leader, the node has not worked, or all others have been down or stopping.",
+    "Exits with 0 once every service and every volume would keep its quorum without the node, and its settings would let it start again. Until then it reports what it waits for, and exits with 6 at the timeout.\nThe node hands over the leadership, its volumes and, with automatic failover, the log. It keeps serving, and avoids the leadership for ten minutes.\nThe node is reserved until it has restarted and serves, or is removed or replaced. Meanwhile a drain of another node waits.\nWith --stopping, it does not wait for a quorum that is lost or has no member to spare, and `cairn status` shows why it waits. It also exits with 0 once, for 20 s, the cluster has had no leader, the node has not worked, or all others have been stopping or have lost their host names.",
   args: [{ name: "node", description: "the node that is to be stopped" }],
   options: [
     {
@@ -55,10 +58,22 @@ export const nodeDrain = command({
       return ctx.answer(told, letGoText(told));
     }
     if (stopping) {
-      const ended = await runOperation(ctx, cluster, (deps) => awaitStop(deps, node));
+      const ended = await runOperation(ctx, cluster, (deps) =>
+        awaitStop({ ...deps, isNameGone }, node),
+      );
       return ctx.answer(ended, stopText(ended));
     }
     const drained = await runOperation(ctx, cluster, (deps) => drain(deps, node));
     await ctx.answer(drained, drainedText(drained));
   },
 });
+
+function isNameGone({ admin }: AdminNode): Task<boolean> {
+  const host = new URL(admin).hostname.replace(/^\[|\]$/g, "");
+  return taskOf(
+    lookup(host).then(
+      () => false,
+      (error: NodeJS.ErrnoException) => error.code === "ENOTFOUND",
+    ),
+  );
+}

@@ -4,7 +4,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
-import type { Task } from "../../host/task.ts";
+import { immediateTask, type Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { cancelDrain, cancelledText, drain, drainedText } from "../../operations/drain.ts";
 import { finalizeCluster } from "../../operations/finalize.ts";
@@ -68,7 +68,7 @@ export const operatorVerbs: readonly Verb<OperatorSim>[] = [
       return runCommand(sim, words, function* (deps) {
         if (isCancel) return [cancelledText(yield* cancelDrain(deps, node))];
         if (letsGo) return [letGoText(yield* letGo(deps, node))];
-        if (isStopping) return [stopText(yield* awaitStop(deps, node))];
+        if (isStopping) return [stopText(yield* awaitStop({ ...deps, isNameGone }, node))];
         return [drainedText(yield* drain(deps, node))];
       });
     },
@@ -101,3 +101,6 @@ export const operatorVerbs: readonly Verb<OperatorSim>[] = [
       }),
   },
 ];
+
+/** A simulated node keeps its name. */
+const isNameGone = (): Task<boolean> => immediateTask(() => false);
