@@ -12,13 +12,7 @@ import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
  * Simulated traces may change between releases. These scenarios wait for one outcome of a race, and
  * are run with today's outcome in its place. The report lists them.
  */
-const CHANGED_OUTCOMES: { path: string; was: string; is: string }[] = [
-  {
-    path: "fixtures/scenarios/sync/given-up-twice.txt",
-    was: "run 3s show=none",
-    is: "run until=PROVIDES(b,streaming) show=none",
-  },
-];
+const CHANGED_OUTCOMES: { path: string; was: string; is: string }[] = [];
 
 function readScenario(tree: string, path: string): string {
   const text = readFileSync(join(tree, path), "utf8");
