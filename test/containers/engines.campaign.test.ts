@@ -211,11 +211,16 @@ labTest("a pod that waits can be let go, and holds up no uninstall", async (spac
 });
 
 labTest(
-  "two pods that wait for a third keep the quorum, and hold up no uninstall",
+  "two pods that wait for a dead machine keep the quorum, and hold up no uninstall",
   async (space) => {
     await space.must(INSTALL);
     await space.settled();
-    await space.must(`${BREAK_FIRST_POD}\nkubectl delete pod cairn-1 cairn-2 --wait=false`);
+    const dead = await space.machineOf("cairn-0");
+    await using cleanup = new AsyncDisposableStack();
+    await space.must(`lab halt ${dead}`);
+    cleanup.defer(async () => void (await space.run(`lab boot ${dead}`)));
+    await space.until("kubectl exec cairn-1 -- cairn status", "2 of 3 nodes voting");
+    await space.must("kubectl delete pod cairn-1 cairn-2 --wait=false");
     for (const pod of ["cairn-1", "cairn-2"])
       await space.until(`kubectl logs ${pod}`, `${pod} cannot be stopped yet`);
     // These writes take longer than a node keeps up a useless wait.
@@ -223,8 +228,10 @@ labTest(
       "for n in $(seq 40); do kubectl exec cairn-1 -- cairn kv put n $n; sleep 1; done",
     );
     expect(await space.cairn("kv get n", "cairn-2")).toBe("40");
+    await space.must("kubectl wait pod cairn-0 --for condition=Ready=false --timeout 3m");
     await space.must("kubectl exec cairn-1 -- curl -sf cairn:7102/readyz");
-    await space.must("helm uninstall cairn && kubectl wait pods --all --for delete --timeout 3m");
+    await space.must(`helm uninstall cairn
+      kubectl wait pod cairn-1 cairn-2 --for delete --timeout 3m`);
   },
 );
 
