@@ -65,13 +65,15 @@ test("resealing shuts the old secret out, and leaves an object alone that is rep
   let replaced = put("replaced", old.sealingKey("data"));
   const deps = {
     read: (work: (rows: S3Rows) => unknown) => work(master.rows),
+    timeMs: () => 0,
     ask(body: WireRequest) {
       if (body.kind === "table.read") return futureOf(Promise.resolve({ kind: "table.version" }));
       replaced = put("replaced", next.sealingKey("data"));
       return futureOf(Promise.resolve(master.ask(body)));
     },
   } as unknown as S3Deps;
-  await toPromise(reseal(deps, () => next, randomBytes, { keys: 0, objects: 0 }));
+  const table = { deps, clock: { presentMs: () => futureOf(Promise.resolve(0)) } };
+  await toPromise(reseal(table, () => next, randomBytes, { keys: 0, objects: 0 }));
   expect(opened("kept", old)).toBeNull();
   expect(opened("kept", new Keyring(next.secret))?.toHex()).toBe(kept.toHex());
   expect(opened("replaced", next)?.toHex()).toBe(replaced.toHex());

@@ -8,6 +8,7 @@ import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
 import {
+  accountsEndingWith,
   changeIdentities,
   IDENTITY_ERRORS as errors,
   IDENTITY_HINTS as hints,
@@ -287,7 +288,9 @@ const deleter = (
     examples: [example],
     async run(ctx) {
       const [{ name }, shown] = [ctx.args, quoteIfUnsafe(ctx.args.name)];
-      if (!(await ctx.confirm(`Delete the ${what} ${shown}. This cannot be undone.`))) return;
+      const ending = what === "user" ? await accountsEndingWith(ctx, name) : "";
+      if (!(await ctx.confirm(`Delete the ${what} ${shown}.${ending} This cannot be undone.`)))
+        return;
       await changeIdentities(ctx, { [section]: { [name]: null } }, "present");
       await ctx.answer({ name }, `deleted ${shown}`);
     },

@@ -10,6 +10,7 @@ import type { Context } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
 
 const SECRET_FILE_LIMIT: SizeLimit = { of: "a secret", bytesMax: 1_024 };
+const NAMED_COUNT_MAX = 50;
 
 export const RAISES_FORMAT_6 = "After the first use, you cannot downgrade to 0.6.0.";
 export const IDENTITY_ERRORS = [
@@ -84,4 +85,23 @@ export async function changeIdentities(
   const body = { changes, expects };
   const { secrets } = await requestCluster(cluster, "POST /s3/identities", ctx.timeoutMs, { body });
   return new Map(Object.entries(secrets));
+}
+
+/** A sentence of a plan that names what a deletion takes with it, or an empty text. */
+export function endingWith(what: string, names: readonly string[]): string {
+  if (names.length === 0) return "";
+  const more = names.length > NAMED_COUNT_MAX ? `, and ${names.length - NAMED_COUNT_MAX} more` : "";
+  return ` These ${what} end with it: ${namesText(names.slice(0, NAMED_COUNT_MAX))}${more}.`;
+}
+
+/** The same for the service accounts of a user or an access key. */
+export async function accountsEndingWith(
+  ctx: Pick<Context, "cluster" | "timeoutMs">,
+  parent: string,
+): Promise<string> {
+  const cluster = await resolveCluster(ctx.cluster);
+  const { keys } = await requestCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
+  const accounts = keys.filter(({ identity }) => identity?.parent === parent);
+  const names = accounts.map(({ accessKey }) => accessKey);
+  return endingWith("service accounts", names);
 }

@@ -18,6 +18,7 @@ import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
 import {
+  accountsEndingWith,
   changeIdentities,
   IDENTITY_ERRORS,
   isDisabledBy,
@@ -258,7 +259,7 @@ export const keyList = command({
 export const keyRevoke = command({
   name: "s3 key delete",
   spellings: ["s3 key revoke"],
-  summary: "Revoke an access key, and the URLs that it signed, for good",
+  summary: "Revoke an access key for good, with its service accounts and presigned URLs",
   args: [{ name: "key", description: "the access key ID" }],
   options: [],
   errors: [...errors, "NOT_FOUND", "PAXOS_OUTCOME_UNKNOWN", "NEEDS_ANSWER"],
@@ -266,7 +267,9 @@ export const keyRevoke = command({
   async run(ctx) {
     const accessKey = ctx.args.key;
     const cluster = await resolveCluster(ctx.cluster);
-    if (!(await ctx.confirm(`Revoke ${quoteIfUnsafe(accessKey)}. This cannot be undone.`))) return;
+    const ending = await accountsEndingWith(ctx, accessKey);
+    const plan = `Revoke ${quoteIfUnsafe(accessKey)}.${ending} This cannot be undone.`;
+    if (!(await ctx.confirm(plan))) return;
     const revoked = await requestCluster(cluster, "POST /s3/revoke", ctx.timeoutMs, {
       body: { accessKey },
     });

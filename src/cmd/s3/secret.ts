@@ -10,12 +10,13 @@ import { runJob } from "../../engine/operations/s3-jobs.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
+import { namesText } from "./identity-options.ts";
 
 export const secretRotate = command({
   name: "secret rotate",
   summary: "Replace the cluster secret, and with it the root key of S3",
   details:
-    "Access keys and encrypted objects keep working. The old root key becomes an ordinary key, until you revoke it. A node that is down takes up the new secret when it returns. The authority of --tls auto stays, so after a leak run `cairn tls rotate` as well. If the command is interrupted, nothing is lost: run it again.",
+    "Access keys and encrypted objects keep working. The old root key keeps its rights until you revoke it, and its service accounts move to the new root key. A node that is down takes up the new secret when it returns. The authority of --tls auto stays, so after a leak run `cairn tls rotate` as well. If the command is interrupted, nothing is lost: run it again.",
   args: [],
   options: [
     {
@@ -61,7 +62,7 @@ export const secretRotate = command({
       ctx.logLine(
         `an old root key still works, and its secret yields it: once its users have another, run \`cairn s3 key delete ${oldRootKey}\``,
       );
-    const text = ({ keys, objects }: ResealReport): string =>
+    const text = ({ keys, objects }: Pick<ResealReport, "keys" | "objects">): string =>
       `sealed with the new secret: access keys ${keys}, encrypted objects and uploads ${objects}`;
     const ran = await runOperation(ctx, { ...cluster, nodes: [node] }, (deps) =>
       runJob(deps, { name: "reseal" }, text),
@@ -73,6 +74,11 @@ export const secretRotate = command({
         );
         throw result;
       }
+      const { rootAccounts = [] } = result;
+      if (rootAccounts.length > 0)
+        ctx.logLine(
+          `these service accounts now belong to the new root key, so after a leak check that you know each: ${namesText(rootAccounts)}`,
+        );
       await ctx.answer({ ...rotated, resealed: result }, text(result));
     }
   },

@@ -506,7 +506,7 @@ export const JOB_REPORTS = {
   scrub: { ...repaired, ...lost },
   census: { chunks: uint, short: uint, shortBytes: number, last: uint, lastBytes: number },
   relieve: repaired,
-  reseal: { keys: uint, objects: uint },
+  reseal: { keys: uint, objects: uint, rootAccounts: optional(texts) },
 };
 export type JobName = keyof typeof JOB_REPORTS;
 export type JobReport<Name extends JobName> = ReceivedJson<(typeof JOB_REPORTS)[Name]>;

@@ -161,3 +161,27 @@ test("a body that is cut, changed or under another secret does not open", async 
   for (const at of [0, 32, 33, 45])
     expect(await openEnvelope("secret", body.with(at, body[at] ^ 0x40))).toBeNull();
 });
+
+test("a Deny of disabling, or of taking a user out of a group, holds", async () => {
+  const bench = new Bench();
+  const Action = ["admin:DisableUser", "admin:DisableGroup", "admin:RemoveUserFromGroup"];
+  const desk = await bench.user(
+    "desk",
+    { Effect: "Allow", Action: "admin:*" },
+    { Effect: "Deny", Action },
+  );
+  await bench.user("clerk");
+  const members = (isRemove: boolean) =>
+    bench.code(desk, `PUT ${API}/update-group-members`, {
+      body: JSON.stringify({ group: "staff", members: ["clerk"], isRemove }),
+    });
+  expect([await members(false), await members(true)]).toEqual(["ok", "AccessDenied"]);
+  for (const route of ["set-user-status?accessKey=clerk", "set-group-status?group=staff"]) {
+    const lines = ["enabled", "disabled"].map((status) => `PUT ${API}/${route}&status=${status}`);
+    expect(await bench.allows(desk, ...lines)).toEqual([true, false]);
+  }
+  const body = sealed(desk.secretKey, { secretKey: "a-new-secret", status: "disabled" });
+  expect(await bench.code(desk, `PUT ${API}/add-user?accessKey=clerk`, { body })).toBe(
+    "AccessDenied",
+  );
+});

@@ -280,3 +280,26 @@ test("ListBuckets shows what a user may list, and CreateBucket needs its action 
   bench.bucketPolicy(statement("Deny", "s3:ListAllMyBuckets", "docs", { Principal: "*" }));
   expect(await shown(lister)).toEqual(["own-1", "own-2"]);
 });
+
+test("ListBuckets shows a bucket whose top level the user may list with a delimiter", async () => {
+  const bench = new Bench();
+  const Condition = { StringEquals: { "s3:prefix": ["", "home/"], "s3:delimiter": "/" } };
+  const ada = await bench.user("ada", statement("Allow", "s3:ListBucket", "docs", { Condition }));
+  expect((await bench.send(ada, "GET", "/")).text).toContain("<Name>docs</Name>");
+  expect(await bench.code(ada, "GET /docs?prefix=")).toBe("AccessDenied");
+});
+
+test("a bucket's Allow of a read covers its attributes, within an inline policy", async () => {
+  const bench = new Bench();
+  bench.master.put("k");
+  const person = await bench.user("person");
+  const reads = statement("Allow", "s3:GetObject", "docs/*");
+  const narrowed = await bench.account("job", "person", { policy: policy(reads) });
+  const reader = await bench.user("reader", reads);
+  bench.bucketPolicy({ ...reads, Principal: { AWS: "person" } });
+  const headers = { "x-amz-object-attributes": "ETag" };
+  const codes = [];
+  for (const keys of [person, narrowed, reader])
+    codes.push(await bench.code(keys, "GET /docs/k?attributes", { headers }));
+  expect(codes).toEqual(["ok", "AccessDenied", "AccessDenied"]);
+});

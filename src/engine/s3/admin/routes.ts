@@ -166,8 +166,8 @@ export class S3Admin {
     else if (name === "collect")
       this.job = run(emptyGcReport(), (report) => table.collect(report, options));
     else if (name === "reseal")
-      this.job = run({ keys: 0, objects: 0 }, (report) =>
-        reseal(table.deps, () => this.keyring, this.view.random, report),
+      this.job = run<ResealReport>({ keys: 0, objects: 0, rootAccounts: [] }, (report) =>
+        reseal(table, () => this.keyring, this.view.random, report),
       );
     else if (node !== undefined && name === "census")
       this.job = run(emptyCensus(), (report) => table.census(node, report));

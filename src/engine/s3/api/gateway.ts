@@ -296,10 +296,7 @@ function isAllowed(call: S3Call, { access }: S3Route): boolean {
     case "ListBucketMultipartUploads":
       return permissions.allows({ action: access, key: query.get("prefix") });
     case "GetObjectAttributes":
-      // A bucket's policy need not allow this action itself, but a user's policy must.
-      if (caller.key?.identity) permissions.require({ action: access, ...named });
-      else permissions.requireNoDeny({ action: access, ...named });
-      return permissions.allows({ action: "GetObject", ...named });
+      return permissions.allowsAttributes(named);
     case "PutObjectTagging":
     case "PutObjectRetention":
     case "PutObjectLegalHold":

@@ -28,7 +28,7 @@ export type AuditRecord = {
   /** The hash of the object's data, or of its list of parts if it is multipart. Absent under a customer key. */
   readonly sha256?: string | undefined;
   readonly parts?: number | undefined;
-  /** A version's locks, the new ID in an `end`, or a human-readable setting or value. */
+  /** A version's locks, the new ID in an `end`, or a human-readable setting or value. See also `withParent`. */
   readonly detail?: string | undefined;
   /** A salt, so that the record's public hash cannot confirm a guess at its other fields. */
   readonly salt: string;
@@ -73,6 +73,16 @@ export const auditHash = (text: string | Uint8Array): string => Bun.SHA256.hash(
 
 /** Encodes a record as one line of JSON. */
 export const recordText = (record: AuditRecord): string => JSON.stringify(record, FIELDS);
+
+/**
+ * Adds the parent of a service account to a record's `detail`. Earlier auditors refuse a new field, and
+ * they look for a retention at the start of the detail, and for a legal hold at its end.
+ */
+export function withParent(detail: string | undefined, parent: string): string {
+  const parts = detail ? detail.split(", ") : [];
+  const at = parts.at(-1)?.startsWith("legal hold ") ? parts.length - 1 : parts.length;
+  return parts.toSpliced(at, 0, `service account of ${parent}`).join(", ");
+}
 
 /** Parses a record. Returns null unless the text is exactly what `recordText` gives. */
 export function parseRecord(text: string): AuditRecord | null {

@@ -14,11 +14,12 @@ import {
   auditRow,
   type Digest,
   digestsRow,
+  keyRow,
   type ObjectVersion,
   rowKeys,
   versionIdOf,
 } from "../metadata/schema.ts";
-import { type AuditRecord, auditHash, objectDigest, recordText } from "./record.ts";
+import { type AuditRecord, auditHash, objectDigest, recordText, withParent } from "./record.ts";
 
 /** With this many records waiting for the log, the bucket refuses changes. */
 export const BACKLOG_COUNT_MAX = 1_000_000;
@@ -121,7 +122,9 @@ export class AuditTrail {
     const { bucket, count: seq, head: prev, logged } = state;
     if (seq - logged >= BACKLOG_COUNT_MAX) throw new LeaderRefusal("AuditBacklog");
     const salt = auditHash(`${state.saltKey} ${seq}`).slice(0, SALT_LENGTH);
-    const text = utf8(recordText({ bucket, seq, prev, timeMs, by, ...noted, salt }));
+    const parent = rows.get(rowKeys.accessKey(by), keyRow)?.identity?.parent;
+    const detail = parent && noted.op !== "end" ? withParent(noted.detail, parent) : noted.detail;
+    const text = utf8(recordText({ bucket, seq, prev, timeMs, by, ...noted, detail, salt }));
     rows.put(rowKeys.record(bucketId, seq), text);
     if (seq === logged) rows.put(rowKeys.auditWork(bucketId), NO_VALUE);
     this.state = { ...state, count: seq + 1, head: auditHash(text) };

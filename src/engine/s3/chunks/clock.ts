@@ -232,3 +232,13 @@ export class AgreedClock {
       });
   }
 }
+
+/** The agreed time, or null if it is not known, for work that can go on without it. */
+export function* presentMsIfKnown(clock: AgreedClock): Task<number | null> {
+  try {
+    return yield* clock.presentMs();
+  } catch (error) {
+    if (error instanceof EngineError) return null;
+    throw error;
+  }
+}

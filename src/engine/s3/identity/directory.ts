@@ -112,7 +112,9 @@ export class Directory {
   readonly allowedIn = new Map<string, string>();
   readonly revision: number;
   readonly random: Random;
-  private readonly keyring: Keyring;
+  readonly keyring: Keyring;
+  /** The time on which the voters agree, or null if it is not known. */
+  agreedMs: number | null = null;
   private readonly nowMs: number;
 
   constructor(revision: number, nowMs: number, keyring: Keyring, random: Random) {
@@ -274,6 +276,23 @@ export class Directory {
     this.keys.set(name, { ...row, createdMs: this.nowMs, isRevoked: true });
   }
 
+  /** Gives the service accounts of earlier root keys to the present one, and returns their names. */
+  adoptRootAccounts(): string[] {
+    const { keyring } = this;
+    const moved = this.all()
+      .filter(([, { identity }]) => {
+        const { parent } = identity;
+        return parent !== null && keyring.wasRoot(parent, this.keys.get(parent));
+      })
+      .slice(0, ACCOUNTS_PER_PARENT_MAX);
+    for (const [name, row] of moved)
+      this.keys.set(name, {
+        ...row,
+        identity: { ...row.identity, parent: keyring.root.accessKey },
+      });
+    return moved.map(([name]) => name);
+  }
+
   /** Deletes some service accounts whose parent is gone, and erases some rows of keys deleted long ago. */
   tidy(): void {
     const ended = this.keys.entries().filter(([name]) => this.isDeleted(name));
@@ -299,8 +318,17 @@ export class Directory {
     const isAlive = row === null ? parent === this.keyring.root.accessKey : !row.isRevoked;
     if (!isAlive || row?.identity?.parent) throw missing("user", parent);
     const siblings = this.all().filter(([, { identity }]) => identity.parent === parent);
-    checkCount("service accounts of one parent", siblings.length + 1, ACCOUNTS_PER_PARENT_MAX);
+    this.makeRoom("service accounts of one parent", siblings, ACCOUNTS_PER_PARENT_MAX);
     return { ...NEW_IDENTITY, parent, generation: row?.identity?.generation ?? 0 };
+  }
+
+  /** Makes room for one more among `keys`. At the limit, it deletes the account that expired first. */
+  private makeRoom(what: string, keys: readonly [string, IdentityRow][], countMax: number): void {
+    if (keys.length < countMax) return;
+    const endOf = ([, row]: [string, IdentityRow]): number => row.identity.expiresMs ?? Infinity;
+    const first = keys.reduce((a, b) => (endOf(a) <= endOf(b) ? a : b));
+    if (endOf(first) <= (this.agreedMs ?? -1)) this.deleteKey(first[0]);
+    else checkCount(what, keys.length + 1, countMax);
   }
 
   private setKey(accessKey: string, change: UserChange, given: Identity): void {
@@ -318,7 +346,7 @@ export class Directory {
     const sealed = this.sealedSecret(accessKey, change.secret, old?.sealed);
     const { grants = [], createdMs = this.nowMs } = old ?? {};
     if (old === null && this.keys.size >= IDENTITY_COUNT_MAX)
-      checkCount("users and service accounts", this.all().length + 1, IDENTITY_COUNT_MAX);
+      this.makeRoom("users and service accounts", this.all(), IDENTITY_COUNT_MAX);
     this.keys.set(accessKey, { sealed, grants, createdMs, isRevoked: false, name, identity });
   }
 

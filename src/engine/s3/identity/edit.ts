@@ -9,6 +9,7 @@ import { allowedNamesIn } from "../api/access/policy.ts";
 import { policyTextOf } from "../api/access/settings.ts";
 import type { Keyring } from "../api/auth/keys.ts";
 import type { Random } from "../api/data/cipher.ts";
+import { presentMsIfKnown } from "../chunks/clock.ts";
 import { readBarrier, scanPages } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
 import { USERS_FORMAT } from "../metadata/format.ts";
@@ -58,6 +59,7 @@ export function* editIdentities<T>(
   const { table, random } = editor;
   for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
     const directory = yield* readDirectory(editor);
+    directory.agreedMs = yield* presentMsIfKnown(table.clock);
     const result = change(directory);
     if (directory.writes().length === 0) return result;
     directory.tidy();

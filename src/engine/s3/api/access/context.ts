@@ -2,8 +2,8 @@
  * Resolves the condition keys of a bucket policy to their values for one request.
  */
 
-import { EngineError } from "../../../base/errors.ts";
 import { toPromise } from "../../../host/task.ts";
+import { presentMsIfKnown } from "../../chunks/clock.ts";
 import type { NameValues } from "../../metadata/schema.ts";
 import { findBucket, type S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
@@ -22,6 +22,7 @@ export type PolicyContext = {
   readonly action: string;
   /** The prefix of a listing. */
   readonly prefix: string | undefined;
+  readonly delimiter: string | undefined;
   readonly versionId: string | undefined;
   /** The ETag condition of one item of a DeleteObjects. */
   readonly etag: string | undefined;
@@ -55,11 +56,7 @@ export function policyNeedsTime(call: S3Call, name: string): boolean {
 
 /** Fetches the cluster's agreed time. If that fails, only requests that are subject to a time condition fail. */
 export async function fetchAgreedTime(call: S3Call): Promise<void> {
-  try {
-    call.agreedMs = await toPromise(call.services.table.clock.presentMs());
-  } catch (error) {
-    if (!(error instanceof EngineError)) throw error;
-  }
+  call.agreedMs = await toPromise(presentMsIfKnown(call.services.table.clock));
 }
 
 /** Returns the time to check a presigned URL's or form's expiry against: the cluster's, or else this node's. */
@@ -132,7 +129,7 @@ function lookUp({ key, tag }: Condition, context: PolicyContext): Found {
     case "s3:prefix":
       return context.prefix;
     case "s3:delimiter":
-      return isListing ? query.get("delimiter") : undefined;
+      return isListing ? (context.delimiter ?? query.get("delimiter")) : undefined;
     case "s3:max-keys":
       // Upload and audit listings ignore `max-keys`.
       return isListing && action !== "ListBucketMultipartUploads" && !query.has("cairn-audit")

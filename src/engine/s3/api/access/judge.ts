@@ -22,6 +22,8 @@ export type AccessCheck = {
   readonly action: Action;
   /** The object's key, or the prefix of a listing. */
   readonly key?: string | undefined;
+  /** The delimiter of a listing that is not the request itself. */
+  readonly delimiter?: string;
   readonly versionId?: string | null | undefined;
   readonly etag?: string | undefined;
   /** The right that a grant needs, if it is not the action's usual one. */
@@ -67,7 +69,7 @@ export class PolicyJudge {
     return found.every(({ isAllow }) => isAllow) ? "allow" : "deny";
   }
 
-  contextOf({ action, key, versionId = null, etag }: AccessCheck): PolicyContext {
+  contextOf({ action, key, delimiter, versionId = null, etag }: AccessCheck): PolicyContext {
     const { call, headers, bucket } = this;
     let tags: NameValues | null = isObjectAction(action) ? null : [];
     const existingTags = (): NameValues => {
@@ -77,7 +79,8 @@ export class PolicyJudge {
       return tags;
     };
     const prefix = isObjectAction(action) ? undefined : key;
-    return { call, headers, action, prefix, versionId: versionId ?? undefined, etag, existingTags };
+    const named = { prefix, delimiter, versionId: versionId ?? undefined, etag };
+    return { call, headers, action, ...named, existingTags };
   }
 
   holds(condition: Condition, context: PolicyContext): boolean {

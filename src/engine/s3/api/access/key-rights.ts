@@ -10,6 +10,9 @@ import { type AccountAction, type Action, REQUIRED_RIGHT } from "./actions.ts";
 import { type Effect, PolicyJudge } from "./judge.ts";
 import { aclIn } from "./settings.ts";
 
+/** As in MinIO, a key sees a bucket if it may list the bucket's top level. */
+const TOP_LEVEL = { key: "", delimiter: "/" };
+
 /** What the key's policies say. `isGranted` is whether its holder has the right without any policy. */
 function effectFor(
   call: S3Call,
@@ -21,7 +24,7 @@ function effectFor(
   if (identity === undefined) return isGranted ? "allow" : null;
   const judge = new PolicyJudge(call, bucket, null);
   // The evaluator treats any action that it does not know as one on a bucket.
-  const ask = { action: action as Action, key: action === "ListBucket" ? "" : undefined };
+  const ask = { action: action as Action, ...(action === "ListBucket" && TOP_LEVEL) };
   if (judge.effectOf(ask, identity.denies) === "deny") return "deny";
   if (identity.inline !== null && judge.effectOf(ask, identity.inline) !== "allow") return null;
   return isGranted ? "allow" : judge.effectOf(ask, identity.allows);
@@ -56,11 +59,12 @@ export const keySeesBucket = (call: S3Call, bucket: string): boolean =>
   keyAllows(call, "ListBucket", bucket) ||
   keyAllows(call, "GetBucketLocation", bucket);
 
-/** Whether the key has the rights of the root key, or of the root user of `cairn server`. */
+/** Whether the key has the rights of the root key, of an earlier root key, or of the root user of `cairn server`. */
 function isOfRoot({ services, caller, accessKey }: S3Call): boolean {
   const holder = caller.key?.identity?.holder ?? accessKey;
   if (holder === services.keyring.root.accessKey) return true;
   const row = services.table.deps.read((rows) => rows.get(rowKeys.accessKey(holder), keyRow));
+  if (services.keyring.wasRoot(holder, row)) return true;
   return services.minio !== undefined && row?.name === PRESET_KEY_NAME && row.identity === null;
 }
 

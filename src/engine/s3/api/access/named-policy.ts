@@ -25,8 +25,7 @@ const ABSENT_ACTIONS = [
   ...wordsOf(
     "admin",
     `BandwidthMonitor CancelBatchJob ConfigUpdate ConsoleLog DataUsageInfo Decommission
-    DescribeBatchJob DisableGroup DisableUser RemoveUserFromGroup
-    ExportBucketMetadata ExportIAM ForceUnlock GetBucketTarget Heal
+    DescribeBatchJob ExportBucketMetadata ExportIAM ForceUnlock GetBucketTarget Heal
     ImportBucketMetadata ImportIAM InspectData KMSCreateKey KMSKeyStatus ListBatchJobs
     ListTemporaryAccounts ListTier OBDInfo Profiling Prometheus Rebalance ReplicationDiff
     ServerTrace ServerUpdate ServiceFreeze ServiceRestart ServiceStop SetBucketTarget SetTier

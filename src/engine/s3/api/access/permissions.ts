@@ -112,6 +112,17 @@ export class Permissions {
     return this.allows({ action: "HeadBucket" }) || this.allows({ action: "ListBucket" });
   }
 
+  /** Whether GetObjectAttributes is allowed. A bucket's policy need allow only the read, but a key's own must allow both. */
+  allowsAttributes(named: Omit<AccessCheck, "action">): boolean {
+    const read = { action: "GetObject", ...named } as const;
+    const ask = { action: "GetObjectAttributes", ...named } as const;
+    if (this.effectOf(ask) === "deny" || !this.allows(read)) return false;
+    const identity = this.call.caller.key?.identity;
+    if (identity === undefined || this.allows(ask)) return true;
+    const isInside = identity.inline === null || this.effectOf(ask, identity.inline) === "allow";
+    return isInside && this.effectOf(read) === "allow";
+  }
+
   /** Whether ListBuckets shows the bucket. Its policy can hide it, or show it to a key without rights. */
   showsBucket(): boolean {
     const ask = { action: "ListAllMyBuckets" } as const;

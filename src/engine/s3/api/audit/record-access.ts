@@ -11,7 +11,7 @@ const SHOWN: readonly (readonly [Action, ops: readonly string[], detail: RegExp]
   ["GetObjectRetention", ["put", "adopt", "retain", "delete"], /until|retention/],
   ["GetObjectLegalHold", ["put", "adopt", "hold"], /legal hold/],
   ["GetObjectAcl", ["set-acl"], /^/],
-  ["GetBucketAcl", ["configure"], /^(not )?public$/],
+  ["GetBucketAcl", ["configure"], /^(not )?public(,|$)/],
   ["GetBucketVersioning", ["configure"], /^versioning /],
   ["GetBucketObjectLockConfiguration", ["configure"], /^object lock/],
 ];

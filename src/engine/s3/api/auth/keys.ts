@@ -7,7 +7,7 @@ import { hkdfSync } from "node:crypto";
 import { fromUtf8, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
-import { keyRow, rowKeys } from "../../metadata/schema.ts";
+import { type KeyRow, keyRow, rowKeys } from "../../metadata/schema.ts";
 import type { Policy } from "../access/statement.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "../data/cipher.ts";
 import { isBucketName } from "../request.ts";
@@ -131,6 +131,7 @@ export class Keyring {
   private readonly opened = new Map<string, AccessKey>();
   private readonly signingKeys = new Map<string, Uint8Array>();
   private readonly sealingKeys = new Map<string, Uint8Array>();
+  private oldRoots: readonly string[] | null = null;
 
   constructor(secret: Uint8Array, older: readonly Uint8Array[] = []) {
     this.id = secretIdOf(secret);
@@ -139,8 +140,14 @@ export class Keyring {
     this.root = { ...rootCredentials(secret), grants: [parseGrant(ALL_RIGHTS)] };
   }
 
-  oldRootKeys(): string[] {
-    return this.older.map((secret) => rootCredentials(secret).accessKey);
+  oldRootKeys(): readonly string[] {
+    this.oldRoots ??= this.older.map((secret) => rootCredentials(secret).accessKey);
+    return this.oldRoots;
+  }
+
+  /** Whether a key was the root key before a rotation, and nobody has taken any of its rights since. */
+  wasRoot(accessKey: string, row: KeyRow | null): boolean {
+    return row?.grants.includes(ALL_RIGHTS) === true && this.oldRootKeys().includes(accessKey);
   }
 
   /** Derives the sealing key from a cluster secret. `age` 0 selects the current secret. */

@@ -1,24 +1,31 @@
 /**
  * After a rotation, seals the stored access keys and data keys with the new cluster secret, so that
  * the old one opens nothing in the store. Nothing depends on its finishing: the keyring keeps the
- * older secrets.
+ * older secrets. The root key's service accounts move to the new root key first.
  */
 import type { Task } from "../../../host/task.ts";
-import { commit, readBarrier, type S3Deps, scanPages } from "../../chunks/deps.ts";
+import { commit, readBarrier, scanPages } from "../../chunks/deps.ts";
+import type { S3Node } from "../../chunks/node.ts";
+import { editIdentities } from "../../identity/edit.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
 import { SEALED_PREFIXES, sealedKeyIn } from "../../metadata/sealed.ts";
 import { DATA_KEY_CONTEXT, type Keyring, type SealPurpose } from "../auth/keys.ts";
 import type { Random } from "./cipher.ts";
 
-export type ResealReport = { keys: number; objects: number };
+export type ResealReport = { keys: number; objects: number; rootAccounts: string[] };
 
 export function* reseal(
-  deps: S3Deps,
+  table: S3Node,
   keyring: () => Keyring,
   random: Random,
   report: ResealReport,
 ): Task<void> {
+  const { deps } = table;
   yield* readBarrier(deps);
+  const editor = { table, keyring: keyring(), random };
+  report.rootAccounts = yield* editIdentities(editor, "", (directory) =>
+    directory.adoptRootAccounts(),
+  );
   for (const prefix of SEALED_PREFIXES) {
     const purpose: SealPurpose = prefix === prefixes.accessKey ? "access" : "data";
     yield* scanPages(deps, prefix, function* (page) {

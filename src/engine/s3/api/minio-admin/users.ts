@@ -2,6 +2,8 @@
  * The operations of MinIO's admin API on users and groups.
  */
 import type { IdentityRow } from "../../identity/directory.ts";
+import type { AccountAction } from "../access/actions.ts";
+import { accountEffect } from "../access/key-rights.ts";
 import { isoTime } from "../body/xml.ts";
 import { S3Error } from "../errors.ts";
 import {
@@ -28,6 +30,12 @@ function otherUser(admin: AdminCall): string {
   return name;
 }
 
+/** MinIO asks for the same Allow in both directions. A Deny of the second direction holds all the same. */
+function refuseIfDenied({ call }: AdminCall, action: AccountAction): void {
+  if (accountEffect(call, action) === "deny")
+    throw new S3Error("AccessDenied", `Access Denied. A policy denies ${action}.`);
+}
+
 async function addUser(admin: AdminCall): Promise<void> {
   const name = admin.parameter("accessKey");
   admin.require("admin:CreateUser", name);
@@ -40,6 +48,7 @@ async function addUser(admin: AdminCall): Promise<void> {
   const policies = fields.text("policy")?.split(",");
   if (policies !== undefined) admin.require("admin:AttachUserOrGroupPolicy");
   const isDisabled = isDisabledIn(fields.text("status"));
+  if (isDisabled) refuseIfDenied(admin, "admin:DisableUser");
   const secret = fields.text("secretKey") ?? "";
   await admin.edit((directory) => directory.setUser(name, { secret, isDisabled, policies }));
 }
@@ -54,9 +63,9 @@ async function removeUser(admin: AdminCall): Promise<void> {
 }
 
 async function setUserStatus(admin: AdminCall): Promise<void> {
-  // MinIO checks the same action for both directions.
   admin.require("admin:EnableUser");
   const [name, isDisabled] = [otherUser(admin), isDisabledIn(admin.parameter("status"))];
+  if (isDisabled) refuseIfDenied(admin, "admin:DisableUser");
   await admin.edit((directory) => {
     directory.user(name);
     directory.setUser(name, { isDisabled });
@@ -81,6 +90,7 @@ async function updateMembers(admin: AdminCall): Promise<void> {
   const fields = new Fields(await admin.text());
   const [group = "", members] = [fields.text("group"), fields.texts("members")];
   const isRemoval = fields.values["isRemove"] === true;
+  if (isRemoval) refuseIfDenied(admin, "admin:RemoveUserFromGroup");
   await admin.edit((directory) => {
     if (isRemoval) directory.group(group);
     else directory.setGroup(group, {});
@@ -95,6 +105,7 @@ async function updateMembers(admin: AdminCall): Promise<void> {
 async function setGroupStatus(admin: AdminCall): Promise<void> {
   admin.require("admin:EnableGroup");
   const [name, isDisabled] = [admin.parameter("group"), isDisabledIn(admin.parameter("status"))];
+  if (isDisabled) refuseIfDenied(admin, "admin:DisableGroup");
   await admin.edit((directory) => {
     directory.group(name);
     directory.setGroup(name, { isDisabled });
