@@ -3,6 +3,7 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
+import { escapeLine } from "../../engine/base/text.ts";
 import { chosenToken, isUrl } from "../../engine/client/addresses.ts";
 import { logIn } from "../../engine/client/log-in.ts";
 import {
@@ -128,11 +129,15 @@ const login = command({
         [ctx.words.map((word) => (word === address ? plain : word))],
       );
     }
-    const { authority, ...saved } = found;
+    const { authority, console, ...saved } = found;
     const { addresses } = saved;
     await saveLogin({ name, token, ...saved }, authority);
     await choose(ctx, name);
-    await ctx.answer({ name, addresses }, `logged in to ${name}: ${addresses.join(", ")}`);
+    const where = console === undefined ? "" : `\nthe console is at ${escapeLine(console)}/`;
+    await ctx.answer(
+      { name, addresses, console },
+      `logged in to ${name}: ${addresses.join(", ")}${where}`,
+    );
   },
 });
 

@@ -27,6 +27,7 @@ export function statusLines(overview: OverviewAnswer): string[] {
   const scrubs = Object.entries(overview.scrubAgesMs ?? {}).map(
     ([part, ageMs]) => `${part} ${ageMs === null ? "none" : `${roughDuration(ageMs)} ago`}`,
   );
+  const console = nodes.find((node) => node.console !== undefined)?.console;
   return [
     escapeLine(`cluster ${cluster?.slice(0, 8)}: ${state}`),
     "",
@@ -44,6 +45,7 @@ export function statusLines(overview: OverviewAnswer): string[] {
       : ["", ...table([["NODE", "DISK", "STATE", "FREE", "SIZE"], ...disks])]),
     "",
     ...zoneLines(overview),
+    ...(console === undefined ? [] : [escapeLine(`console: ${console}/`)]),
     `last backup: ${backupAge(overview)}`,
     ...(scrubs.length === 0 ? [] : [escapeLine(`last scrub: ${scrubs.join(", ")}`)]),
     ...(overview.awaitsFinalize === true ? [FINALIZE_REMINDER] : []),

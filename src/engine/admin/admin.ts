@@ -234,7 +234,7 @@ const submitterStatus = (
 ): SentJson<typeof nodeLocationSchema> => ({
   id: status.id,
   ready: undefined,
-  addresses: { log: status.addresses.log },
+  addresses: { log: status.addresses.log, console: undefined },
   members: undefined,
   fingerprint: status.fingerprint,
 });

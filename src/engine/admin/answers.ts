@@ -164,7 +164,12 @@ export const nodeStatus = {
     etaMs: orNull(number),
     detail: text,
   }),
-  addresses: { log: text, nbd: sinceRelease(2, orNull(text)), etcd: sinceRelease(3, orNull(text)) },
+  addresses: {
+    log: text,
+    nbd: sinceRelease(2, orNull(text)),
+    etcd: sinceRelease(3, orNull(text)),
+    console: optional(orNull(text)),
+  },
   members: list({ id: text, roles, admin: sinceRelease(2, text) }),
   // The log's status. Like `paxos` and `sync`, it is null while its service is not open.
   log: orNull(log),
@@ -226,7 +231,7 @@ export const runIdOf = ({ run, pid }: NodeStatus): string => run ?? String(pid);
 export const nodeLocationSchema = {
   id: text,
   ready: optional(flag),
-  addresses: { log: text },
+  addresses: { log: text, console: optional(orNull(text)) },
   members: optional(list({ id: text, admin: optional(text) })),
   fingerprint: optional(text),
 };
@@ -245,6 +250,7 @@ export const overviewSchema = {
     state: text,
     roles: texts,
     admin: orNull(text),
+    console: optional(text),
     uptimeMs: orNull(number),
     applied: orNull(uint),
     logSize: orNull(uint),

@@ -2,6 +2,7 @@
  * The first contact with a cluster, for `cairn login`: it settles whom to trust before the token is
  * sent, tries the token, and learns the other members' addresses.
  */
+import { consoleSeenFrom } from "../health/overview.ts";
 import { Trust } from "../node/http/client-trust.ts";
 import { speaksPlainHttp } from "./addresses.ts";
 import { requestCluster } from "./ask-in-turn.ts";
@@ -25,6 +26,7 @@ type Attempt = {
 type Contact = Pick<Login, "addresses" | "members" | "isPinned"> & {
   /** The authority as PEM, or null if the cluster needs none or a public one. */
   readonly authority: string | null;
+  readonly console: string | undefined;
 };
 
 /** Returns what to save, or `plain` if a port without TLS answers. Throws if the token or the cluster is refused. */
@@ -52,5 +54,8 @@ export async function logIn({
     members,
     answers,
   );
-  return { ...addresses, authority, isPinned: trust.givenCaPath() !== null };
+  const [console] = answers.flatMap(
+    ({ node, value }) => consoleSeenFrom(node.admin, value?.addresses.console) ?? [],
+  );
+  return { ...addresses, authority, console, isPinned: trust.givenCaPath() !== null };
 }

@@ -11,6 +11,7 @@ import type { DrainReservation } from "../paxos/cluster/reservation.ts";
 import { diskProblems } from "./disks.ts";
 import { votelessAdvice } from "./installation.ts";
 import {
+  consoleSeenFrom,
   type NodeOverview,
   type ObservedVolume,
   type Problem,
@@ -177,7 +178,13 @@ function absentNode(
 ): NodeFacts {
   const unknown = { version: null, uptimeMs: null, applied: null, logSize: null, sync: null };
   const machine = { disk: null, disks: [], certificateExpires: null, requests: null };
-  const rest = { admin: report?.admin ?? null, ...unknown, ...machine, s3: null };
+  const rest = {
+    admin: report?.admin ?? null,
+    console: undefined,
+    ...unknown,
+    ...machine,
+    s3: null,
+  };
   if (report === undefined)
     return isHeard
       ? { state: "up", detail: null, ...rest }
@@ -210,6 +217,7 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
     state: ready ? "ready" : sync === undefined ? "waiting" : "syncing",
     detail: ready ? null : missing.map(({ detail }) => detail).join("; "),
     admin,
+    console: consoleSeenFrom(admin, status.addresses.console),
     version,
     uptimeMs,
     applied: status.paxos?.applied ?? null,

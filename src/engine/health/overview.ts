@@ -21,6 +21,12 @@ export const FINALIZE_REMINDER =
 export const drainedNodeText = (id: string): string =>
   `${id} is drained: other drains wait until it has restarted, or for \`cairn node drain ${id} --cancel\``;
 
+/** A console's URL for whoever reached its node at `admin`. A single node knows only its loopback address. */
+export const consoleSeenFrom = (
+  admin: string,
+  url: string | null | undefined,
+): string | undefined => url?.replace("//127.0.0.1:", () => `//${new URL(admin).hostname}:`);
+
 /** Whether a service would go on, with all that it has acknowledged, if a zone were lost now. */
 export type ZoneSurvival = { readonly survives: boolean; readonly reason: string | null };
 export const ZONE_SERVICES = ["paxos", "log", "s3", "volumes"] as const;
@@ -147,6 +153,7 @@ export type NodeOverview = {
   readonly roles: readonly string[];
   readonly zone: string | null;
   readonly admin: string | null;
+  readonly console: string | undefined;
   readonly version: string | null;
   readonly uptimeMs: number | null;
   /** The newest version of the replicated store that the node has applied. */

@@ -6,6 +6,7 @@ import { unitText } from "../../../src/cmd/node/unit.ts";
 import {
   changedVariables,
   closingVariables,
+  consoleVariables,
   type FoundNode,
   judgeSecret,
   type ListedPeer,
@@ -166,6 +167,17 @@ test("only a new node gets TLS and a log token, and only if the operator has not
     { variables: { CAIRN_NAME: "a" } },
   ])
     expect(closingVariables({ ...NEW, ...before }, [], false)).toEqual({});
+});
+
+test("only a new node gets the console, and only if the operator has not chosen", () => {
+  expect(consoleVariables(NEW, [])).toEqual({ CAIRN_CONSOLE: "1" });
+  expect(consoleVariables(NEW, ["CAIRN_CONSOLE"])).toEqual({});
+  for (const before of [
+    { hasUnit: true },
+    { member: { name: "a", cluster: "" } },
+    { variables: { CAIRN_NAME: "a" } },
+  ])
+    expect(consoleVariables({ ...NEW, ...before }, [])).toEqual({});
 });
 
 test("a given setting replaces the stored ones that it excludes", () => {

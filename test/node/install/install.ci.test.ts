@@ -7,7 +7,7 @@ import { emptyFolder, shell } from "../../cli/run-cairn.ts";
 
 const UNSHARE = "unshare --net --mount --pid --fork --kill-child --mount-proc";
 const canRun =
-  ["ip", "jq", "useradd", "script"].every((tool) => Bun.which(tool) !== null) &&
+  ["ip", "jq", "curl", "useradd", "script"].every((tool) => Bun.which(tool) !== null) &&
   Bun.spawnSync([...UNSHARE.split(" "), "true"]).success;
 
 const PEERS = "--peers alpha,beta,gamma";
@@ -29,7 +29,7 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   [
     `(umask 077; install_on alpha ${PEERS}) | tee out`,
     0,
-    /on beta, gamma:\n {2}sudo cairn node install --peers alpha,beta,gamma\n.*cairn login alpha\n/s,
+    /on beta, gamma:\n {2}sudo cairn node install --peers alpha,beta,gamma\n.*cairn login alpha\n.*console.*\n {2}https:\/\/alpha:7107\/\n/s,
   ],
   [`grep -cf ${SECRET} out alpha/etc/cairn/env`, 1, /^out:0\n.*:0$/],
   [`on alpha "script -qec './cairn node install' /dev/null" | grep -cf ${SECRET}`, 0, /^1$/],
@@ -60,9 +60,25 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
     /^$/,
   ],
   [`grep -cf ${SECRET} out; cmp ${SECRET} beta/etc/cairn/secret`, 0, /^0$/],
+  // Gamma stands for an installation from before the console: another install opens no port.
+  "sed -i /CAIRN_CONSOLE/d gamma/etc/cairn/env",
+  ["refused gamma", 0, /^nothing to change(?!.*--console\n).*has no console/s],
+  "install_on beta --console-port 127.0.0.4:7107",
   "start beta; start gamma",
   [`eventually on gamma ./cairn doctor ${NODE}`, 0, /^$/],
-  [`on zeta "./cairn login alpha < ${SECRET} && ./cairn doctor"`, 0, /./],
+  [
+    `on zeta "./cairn login alpha < ${SECRET} && ./cairn doctor"`,
+    0,
+    /\nthe console is at https:\/\/alpha:7107\/\n/,
+  ],
+  ["on zeta ./cairn status", 0, /\nconsole: https:\/\/alpha:7107\/\n/],
+  [
+    "on zeta './cairn tls ca > ca.pem; curl -sS --noproxy alpha --cacert ca.pem https://alpha:7107/ca-cert.pem | cmp - ca.pem'",
+    0,
+    /^$/,
+  ],
+  // A running node without a console does not hold that port, which beta has taken on gamma's address.
+  [`refused gamma --console`, 6, /7107/],
   [`on beta ./cairn kv put motd hello ${NODE}`, 0, /^\d+$/],
   [`grep -lsf ${SECRET} /proc/[0-9]*/{cmdline,environ} *.log | grep .`, 1, /^$/],
   [`refused beta ${PEERS}`, 0, /^nothing to change/],
@@ -115,7 +131,11 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   "install_on eta --single --listen 127.0.0.6 --tls off --log-token-file= --data-dirs /var/disk",
   "start eta; eventually on eta ./cairn node probe; eventually [ -e eta/var/disk/.cairn-disk ]",
   ["install_on eta --peers eta,zeta --json | jq -r .run", 0, /^(?!.*--single).*--peers eta,zeta/s],
-  [`${OTHER} install_on zeta --peers eta,zeta`, 0, /--secret-file \S+\n.*login http:\/\/zeta/s],
+  [
+    `${OTHER} install_on zeta --peers eta,zeta`,
+    0,
+    /--secret-file \S+ --console\n.*login http:\/\/zeta/s,
+  ],
   ["grep TLS zeta/etc/cairn/env || grep LOG_TOKEN zeta/etc/cairn/env", 1, /^$/],
   // It becomes a single node instead, with a redirected secret, and opens NBD.
   [
@@ -127,7 +147,7 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
 ];
 
 test.skipIf(!canRun)(
-  "machines become a closed cluster, and a refused install changes nothing (needs root, iproute2 and jq)",
+  "machines become a closed cluster, and a refused install changes nothing (needs root, iproute2, curl and jq)",
   async () => {
     await using folder = await emptyFolder();
     const lines = STEPS.map((step) =>

@@ -7,8 +7,9 @@ import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { unreachable } from "../../../engine/base/invariant.ts";
 import { shellQuote } from "../../../engine/base/text.ts";
+import { advertisedUrl, urlOf } from "../../../engine/node/config/security-config.ts";
 import { FIXED_PORTS } from "../../../engine/node/directory/cluster-folder.ts";
-import { endpointText, isLoopback } from "../../../engine/node/os/endpoint.ts";
+import { endpointText, isLoopback, isWildcard } from "../../../engine/node/os/endpoint.ts";
 import { replaceFile } from "../../../engine/node/os/replace-file.ts";
 import { isSingle, SECRET_PATH, UNIT_PATH } from "../../../engine/operations/install/choices.ts";
 import type { InstallStep } from "../../../engine/operations/install/steps.ts";
@@ -178,6 +179,15 @@ function loginLine({ trial, wanted }: InstallPlan): string {
   return commandLineOf(["login", trial.node.tls === null ? `http://${address}` : address]);
 }
 
+function consoleUrl({ trial: { node, console } }: InstallPlan): string | null {
+  if (console === undefined) return null;
+  // A single node knows itself by a loopback address, which is of no use on another machine.
+  const isUnnamed = isLoopback(node.self.peer.host) && isWildcard(console.host);
+  return isUnnamed
+    ? urlOf(node, { ...console, host: machineName() })
+    : advertisedUrl(node, console);
+}
+
 export async function performInstall(ctx: InstallContext, plan: InstallPlan): Promise<void> {
   const { dir, user } = plan.found;
   const { name } = plan.trial.node.self;
@@ -205,7 +215,7 @@ export async function performInstall(ctx: InstallContext, plan: InstallPlan): Pr
   const command = hasSystemd() ? null : runWords(plan);
   const run = command?.map(shellQuote).join(" ") ?? null;
   const waitsFor = command === null ? await awaitService(ctx, plan) : null;
-  const [others, login] = [othersLine(ctx, plan), loginLine(plan)];
+  const [others, login, console] = [othersLine(ctx, plan), loginLine(plan), consoleUrl(plan)];
   const isServing = command === null && waitsFor === null;
   const secretFile = plan.wanted.variables["CAIRN_SECRET_FILE"] ?? null;
   // The output of a script often ends up in a log.
@@ -217,12 +227,15 @@ export async function performInstall(ctx: InstallContext, plan: InstallPlan): Pr
     others !== null &&
       `Unless you have, run this on ${plan.others.map(({ peer }) => peer.host).join(", ")}:\n  ${others}`,
     `To use the cluster from any machine:\n  ${login}`,
+    console === null
+      ? "This node has no console. To open it on port 7107, run this line again with --console."
+      : `To use it in a browser, admit the console's port in any firewall, and open:\n  ${console}/`,
     isShown
       ? `When asked for the secret or the token, paste this. It is also in ${SECRET_PATH}:\n  ${plan.newSecret}`
       : secretFile !== null && `The secret is in ${secretFile}.`,
   ];
   await ctx.answer(
-    { ...result, isServing, waitsFor, command, run, others, login, secretFile },
+    { ...result, isServing, waitsFor, command, run, others, login, console, secretFile },
     text.filter(Boolean).join("\n\n"),
   );
 }

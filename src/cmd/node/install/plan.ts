@@ -16,6 +16,7 @@ import { selfCommand } from "../../../engine/node/os/self.ts";
 import {
   changedVariables,
   closingVariables,
+  consoleVariables,
   isSingle,
   judgeSecret,
   ownPeer,
@@ -137,7 +138,8 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
   const first = listed && parsePeers(listed.replace(/,.*/s, ""))[0];
   const chosen = changedVariables(found, given.variables, self);
   const named = Object.keys({ ...found.variables, ...chosen });
-  const changes = { ...chosen, ...closingVariables(found, named, await lacksAutoTls(others)) };
+  const closing = closingVariables(found, named, await lacksAutoTls(others));
+  const changes = { ...chosen, ...closing, ...consoleVariables(found, named) };
 
   const settle = async (
     secret: string | null,
@@ -235,7 +237,11 @@ async function stepsTowards(
   // A running node holds the ports of its present settings.
   const isRunning = pid !== null || service?.process != null;
   const present = await loadSettings(dir).catch(() => node);
-  const held = isRunning ? [...Object.values(present.listen), consoleAddress(present)] : [];
+  const hasConsole =
+    /^(1|true)$/.test(found.variables["CAIRN_CONSOLE"] ?? found.variables["CAIRN_SINGLE"] ?? "") ||
+    found.unit?.words.some((word) => word === "--console" || word === "--single");
+  const console = hasConsole ? consoleAddress(present) : null;
+  const held = isRunning ? [...Object.values(present.listen), console] : [];
   mustBeFree(ports.filter(({ port }) => !held.some((each) => each?.port === port)));
   const paths = Object.entries(settings.variables).filter(([name]) =>
     /_(FILE|CONFIG|CERT|KEY|CA)$/.test(name),

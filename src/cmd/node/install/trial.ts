@@ -40,6 +40,7 @@ export type Trial = {
   readonly node: NodeSettings;
   readonly trust: Trust;
   readonly ports: readonly Endpoint[];
+  readonly console: Endpoint | undefined;
 };
 
 /** Reads the settings as the service would: from its own variables, and not from this process's. */
@@ -64,9 +65,10 @@ export async function trySettings(service: ServiceSettings): Promise<Trial> {
     existsSync(join(dir, CONFIG_FILE)) || peers === null || self === undefined
       ? (await previewSettings(settings)).node
       : (await draftSettings({ ...settings, peers, self }))();
-  const console = wantsConsole(options, settings) ? consoleAddress(node) : null;
-  const ports = Object.values({ ...node.listen, console: node.listen.console ?? console });
-  return { node, trust: new Trust(node, variables), ports: ports.filter((each) => each != null) };
+  const usual = wantsConsole(options, settings) ? consoleAddress(node) : undefined;
+  const console = node.listen.console ?? usual;
+  const ports = Object.values({ ...node.listen, console }).filter((each) => each != null);
+  return { node, trust: new Trust(node, variables), ports, console };
 }
 
 /** Checks that the directory's owner can read these files. Throws BAD_OPTION. */

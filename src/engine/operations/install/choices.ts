@@ -136,6 +136,13 @@ export function judgeSecret(found: FoundNode, facts: SecretFacts): "use" | "ask"
   return "use";
 }
 
+const isSetUp = (found: FoundNode): boolean =>
+  found.hasUnit || found.member !== null || "CAIRN_NAME" in found.variables;
+
+/** Only a new node gets the console unasked, so that no upgrade opens a port. */
+export const consoleVariables = (found: FoundNode, named: readonly string[]): Variables =>
+  isSetUp(found) || named.includes("CAIRN_CONSOLE") ? {} : { CAIRN_CONSOLE: "1" };
+
 /**
  * Returns the variables that close a new node: TLS, and the secret as the token for the log. A node that
  * was set up before gets none, and neither does one that joins a cluster without automatic TLS.
@@ -145,8 +152,7 @@ export function closingVariables(
   named: readonly string[],
   joinsOpenCluster: boolean,
 ): Variables {
-  const isSetUp = found.hasUnit || found.member !== null || "CAIRN_NAME" in found.variables;
-  if (isSetUp || joinsOpenCluster) return {};
+  if (isSetUp(found) || joinsOpenCluster) return {};
   const hasAny = (...names: string[]): boolean => names.some((name) => named.includes(name));
   return {
     ...(!hasAny("CAIRN_TLS", "CAIRN_TLS_CERT") && { CAIRN_TLS: "auto" }),

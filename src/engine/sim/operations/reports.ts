@@ -60,7 +60,7 @@ function viewOf(node: RunningNode): NodeView {
 export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> => ({
   ...statusOf(viewOf(node)),
   pid: node.process ?? 0,
-  addresses: { log: SIMULATED, nbd: SIMULATED, etcd: null },
+  addresses: { log: SIMULATED, nbd: SIMULATED, etcd: null, console: undefined },
   security: {
     certificateExpires: null,
     listen: { s3: SIMULATED },

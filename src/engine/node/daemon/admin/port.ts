@@ -320,7 +320,7 @@ export function adminView(parts: AdminParts): AdminView {
 /** Builds the body of `/status`. The JSON keys keep their order, since scripts without a parser rely on it. */
 function processStatus(parts: AdminParts): ProcessStatus {
   const { config, ready, listener } = parts;
-  const { admin, peer, log: logAddress, nbd, etcd, pid, dir } = ready;
+  const { admin, peer, log: logAddress, nbd, etcd, console, pid, dir } = ready;
   const { id, cluster, version, members, log, paxos, sync, ...state } = statusOf(parts.view());
   return {
     id,
@@ -329,7 +329,7 @@ function processStatus(parts: AdminParts): ProcessStatus {
     pid,
     dir,
     ...state,
-    addresses: { admin, peer, log: logAddress, nbd, etcd },
+    addresses: { admin, peer, log: logAddress, nbd, etcd, console },
     members,
     log,
     paxos,
