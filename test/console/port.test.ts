@@ -48,6 +48,7 @@ async function ask(method: string, url: string, headers = {}, hasAdminToken = tr
       await relayed.lane?.download(head, {} as ReadPlan, () => {});
       return head;
     },
+    adminToken: () => (hasAdminToken ? "token" : null),
     answerAdmin: ({ target }) => jsonAnswer(200, adminTargets.push(target)),
   });
   return { status: response!.status, reached, heads: [...heads, response!], adminTargets };
@@ -106,7 +107,7 @@ test("whatever comes from storage is a sandboxed attachment", async () => {
     });
 });
 
-test("of the admin port only the routes for keys are there, and only if it has a token", async () => {
+test("of the admin port only the console's routes are there, and only if it has a token", async () => {
   expect((await ask("GET", "admin/s3/keys")).adminTargets).toEqual(["/s3/keys"]);
   expect(await ask("GET", "admin/s3/keys", {}, false)).toMatchObject({
     status: 403,
@@ -114,6 +115,22 @@ test("of the admin port only the routes for keys are there, and only if it has a
   });
   for (const path of ["admin/kv/", "admin/s3/rotate-secret", "admin/s3/keys/../job", "s3/keys"])
     expect(await ask("GET", path)).toMatchObject({ status: 404, adminTargets: [] });
+});
+
+test("a step of a sign-in reaches no bucket, whatever it asks for", async () => {
+  const { reached } = await ask("PUT", "sign-in?path=/bucket/key", {
+    authorization: "Basic cHJveHk6",
+  });
+  expect(reached).toMatchObject([{ method: "POST", target: "/", isFromConsole: true }]);
+  expect(Object.fromEntries(reached[0]!.headers)).toEqual({ host: "console" });
+});
+
+test("a key gets no report unless the gateway's own check has passed", async () => {
+  const headers = signedHeaders(KEYS, { path: "minio/admin/v3/cairn-health" }, NOW_MS);
+  const { reached, adminTargets } = await ask("GET", "admin/overview", headers);
+  expect(reached.map(({ target }) => target)).toEqual(["/minio/admin/v3/cairn-health"]);
+  expect(reached[0]!.headers.has("x-cairn-admin")).toBe(true);
+  expect(adminTargets).toEqual([]);
 });
 
 test("the port wants a client certificate if the S3 port or the admin port does", () => {

@@ -4,29 +4,37 @@
 import { type JSX, render } from "preact";
 import { useEffect } from "preact/hooks";
 import "./console.css";
-import { resumeSession, session, signOut } from "./api/session.ts";
+import { finishSignIn, isBackFromProvider } from "./api/provider.ts";
+import { may, resumeSession, session, signInFailure, signOut } from "./api/session.ts";
 import { isUploadPending, uploads } from "./api/uploads.ts";
 import { dialog } from "./parts/dialog.tsx";
-import { Button } from "./parts/elements.tsx";
+import { Button, SafeText } from "./parts/elements.tsx";
 import { type ConsoleRoute, refresh, SharedState } from "./parts/state.ts";
 import { Buckets, Connect } from "./views/buckets.tsx";
 import { Folder } from "./views/folder.tsx";
+import { Health } from "./views/health.tsx";
 import { Keys } from "./views/keys.tsx";
 import { ObjectView } from "./views/object.tsx";
+import { Policies } from "./views/policies.tsx";
 import { BucketSettingsView } from "./views/settings.tsx";
 import { SignIn } from "./views/sign-in.tsx";
 import { UploadPanel } from "./views/upload-panel.tsx";
+import { Holders } from "./views/users.tsx";
 
-const TABS = [
-  ["", "Buckets"],
-  ["keys", "Keys"],
-  ["connect", "Connect"],
-] as const;
+type Tab = readonly [view: string, label: string, page: () => JSX.Element, isShown?: () => boolean];
+
+const TABS: readonly Tab[] = [
+  ["", "Buckets", Buckets],
+  ["keys", "Keys", Keys],
+  ["users", "Users", () => <Holders kind="user" />, () => may("admin:ListUsers")],
+  ["groups", "Groups", () => <Holders kind="group" />, () => may("admin:ListGroups")],
+  ["policies", "Policies", Policies, () => may("admin:ListUserPolicies")],
+  ["health", "Health", Health, () => session.value?.token !== null || may("admin:ServerInfo")],
+  ["connect", "Connect", Connect],
+];
 const address = new SharedState(location.hash);
 
 function viewOf({ view, bucket, prefix = "", key, version }: ConsoleRoute): JSX.Element {
-  if (view === "keys") return <Keys />;
-  if (view === "connect") return <Connect />;
   if (!bucket) return <Buckets />;
   if (view === "settings") return <BucketSettingsView bucket={bucket} />;
   if (key) return <ObjectView bucket={bucket} name={key} version={version} />;
@@ -35,11 +43,14 @@ function viewOf({ view, bucket, prefix = "", key, version }: ConsoleRoute): JSX.
 
 function Console(): JSX.Element {
   const user = session.use();
-  const hash = address.use();
+  address.use();
+  const { hash } = location;
   const shown = dialog.use();
   const place: ConsoleRoute = Object.fromEntries(new URLSearchParams(hash.slice(1)));
-  const tab = TABS.find(([view]) => view === place.view) ?? TABS[0];
-  document.title = user === null ? "Cairn" : `${place.bucket ?? tab[1]} · Cairn`;
+  const tabs = TABS.filter(([, , , isShown]) => user !== null && (isShown?.() ?? true));
+  const [current = "", title = "Buckets", Page] =
+    tabs.find(([view]) => view && view === place.view) ?? [];
+  document.title = user === null ? "Cairn" : `${place.bucket ?? title} · Cairn`;
   // Move the focus, since the followed link is gone and keyboard navigation would restart at the top.
   useEffect(() => {
     if (document.activeElement === document.body) document.querySelector("main")?.focus();
@@ -51,18 +62,20 @@ function Console(): JSX.Element {
         <img src="icon.svg" alt="" width="26" height="26" />
         <strong>Cairn</strong>
         <nav class="grow" aria-label="Main">
-          {TABS.map(([view, label]) => (
-            <a key={view} href={view ? `#view=${view}` : "#"} aria-current={view === tab[0]}>
+          {tabs.map(([view, label]) => (
+            <a key={view} href={view ? `#view=${view}` : "#"} aria-current={view === current}>
               {label}
             </a>
           ))}
         </nav>
-        <span class="muted">{user.token === null ? user.accessKey : "Administrator"}</span>
+        <span class="muted">
+          <SafeText text={user.token === null ? (user.name ?? user.accessKey) : "Admin"} />
+        </span>
         <Button label="Refresh" onClick={refresh} />
         <Button label="Sign out" onClick={signOut} />
       </header>
       <main class="stack" tabIndex={-1} key={hash}>
-        {viewOf(place)}
+        {Page === undefined ? viewOf(place) : <Page />}
       </main>
       <UploadPanel />
       {shown}
@@ -80,5 +93,7 @@ addEventListener(
 );
 // Stop the browser from opening a file that is dropped outside the drop zone.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
-await resumeSession().catch(() => {});
+await (isBackFromProvider() ? finishSignIn() : resumeSession()).catch((failure) =>
+  signInFailure.set(failure),
+);
 render(<Console />, document.body);

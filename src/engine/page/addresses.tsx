@@ -5,7 +5,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { pluralized, sizeText } from "../base/text.ts";
-import { fetchPageJson } from "./feed.ts";
+import type { RouteReader } from "./feed.ts";
 
 type Addresses = Readonly<Record<"S3 address" | "Verifier key", string | null | undefined>>;
 
@@ -16,17 +16,15 @@ type UsagePage = Record<"current" | "older" | "parts", Tally> & { readonly next:
 const COUNTING_MS = 2_000;
 const BUCKETS_PAGE = 1_000;
 
-/** How much the buckets hold, or null if the token may not request that. */
-async function storedText(token: string | null): Promise<string | null> {
-  const listed = await fetchPageJson<{ buckets: string[] }>("../s3/buckets", token);
+/** How much the buckets hold, or null if the reader may not request that. */
+async function storedText(read: RouteReader): Promise<string | null> {
+  const listed = await read<{ buckets: string[] }>("s3/buckets");
   if ("kind" in listed) return null;
   const untilMs = performance.now() + COUNTING_MS;
   const sum = { count: 0, bytes: 0, isComplete: listed.buckets.length < BUCKETS_PAGE };
   for (const bucket of listed.buckets) {
     const isLate = performance.now() > untilMs;
-    const usage = isLate
-      ? null
-      : await fetchPageJson<UsagePage>(`../s3/usage?bucket=${bucket}`, token);
+    const usage = isLate ? null : await read<UsagePage>(`s3/usage?bucket=${bucket}`);
     if (usage === null || "kind" in usage || usage.next !== null) sum.isComplete = false;
     if (usage === null || "kind" in usage) continue;
     sum.count += usage.current.count;
@@ -36,21 +34,21 @@ async function storedText(token: string | null): Promise<string | null> {
 }
 
 /** Shows the addresses. They are fetched again when `isReady` changes, since a starting node lacks them. */
-export function Addresses(props: { token: string | null; isReady: boolean }): JSX.Element {
+export function Addresses({ read, isReady }: { read: RouteReader; isReady: boolean }): JSX.Element {
   const [addresses, setAddresses] = useState<Addresses | null>(null);
   const [stored, setStored] = useState<string | null>(null);
   useEffect(() => {
-    void storedText(props.token).then(setStored);
+    void storedText(read).then(setStored);
     void Promise.all([
-      fetchPageJson<{ url: string | null }>("../s3/status", props.token),
-      fetchPageJson<{ log: { vkey: string } | null }>("../status", props.token),
+      read<{ url: string | null }>("s3/status"),
+      read<{ log: { vkey: string } | null }>("status"),
     ]).then(([s3, status]) =>
       setAddresses({
         "S3 address": "kind" in s3 ? null : s3.url,
         "Verifier key": "kind" in status ? null : status.log?.vkey,
       }),
     );
-  }, [props.token, props.isReady]);
+  }, [read, isReady]);
   return (
     <dl class="panel" id="addresses">
       {Object.entries({ ...addresses, ...(stored && { "Stored in buckets": stored }) }).map(

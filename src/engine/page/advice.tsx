@@ -11,25 +11,22 @@ import {
   type Overview,
   slowLine,
 } from "../health/overview.ts";
-import { fetchPageJson } from "./feed.ts";
+import type { RouteReader } from "./feed.ts";
 import { Panel } from "./panels.tsx";
 
 const POLL_MS = 30_000;
 
-type Props = { readonly overview: Overview; readonly token: string | null };
+type Props = { readonly overview: Overview; readonly read: RouteReader };
 
-function useFindings({ overview, token }: Props): readonly DoctorFinding[] {
+function useFindings({ overview, read }: Props): readonly DoctorFinding[] {
   const [findings, setFindings] = useState<readonly DoctorFinding[]>([]);
   // Digits are ignored, since the counts and times in a problem's text change with every overview.
   const problems = overview.problems.join().replaceAll(/\d+/g, "");
   useEffect(() => {
-    let timer = 0;
+    let timer: ReturnType<typeof setTimeout>;
     let isOver = false;
     const poll = async (): Promise<void> => {
-      const answer = await fetchPageJson<{ findings: DoctorFinding[] }>(
-        "../overview/findings",
-        token,
-      );
+      const answer = await read<{ findings: DoctorFinding[] }>("overview/findings");
       if (isOver) return;
       setFindings("findings" in answer ? answer.findings : []);
       timer = setTimeout(poll, POLL_MS);
@@ -39,7 +36,7 @@ function useFindings({ overview, token }: Props): readonly DoctorFinding[] {
       isOver = true;
       clearTimeout(timer);
     };
-  }, [token, problems]);
+  }, [read, problems]);
   return findings;
 }
 

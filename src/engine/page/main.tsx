@@ -1,21 +1,43 @@
 /**
  * The page at `/ui/` (docs/operations.md). It runs in the browser, only reads, and shows what
  * `GET /overview` returns. Preact inserts every string as text, never as markup.
+ * The token comes from the form or from `#token=` in the address, and stays in this tab.
  */
 import { type JSX, render } from "preact";
-import "uplot/dist/uPlot.min.css";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import "./page.css";
-import { backupAge } from "../health/overview.ts";
-import { Addresses } from "./addresses.tsx";
-import { Advice, Problems } from "./advice.tsx";
-import { MergePanel, S3Panel } from "./charts.tsx";
-import { type Feed, useFeed } from "./feed.ts";
-import { Audits, Badge, clockTime, Events, Nodes, ServicesPanel, Volumes } from "./panels.tsx";
-import { RequestsPanel } from "./requests.tsx";
+import { Dashboard, Summary } from "./dashboard.tsx";
+import { fetchPageJson, type RouteReader, useFeed } from "./feed.ts";
+
+const TOKEN_KEY = "cairn-token";
+
+/** Takes the token out of the address, so that it is neither shown nor bookmarked. */
+function tokenInAddress(): string | null {
+  // A plus sign in a token is not a space.
+  const token = new URLSearchParams(location.hash.slice(1).replaceAll("+", "%2B")).get("token");
+  if (token !== null) history.replaceState(null, "", location.pathname);
+  return token;
+}
+
+function readerWith(token: string | null): RouteReader {
+  if (token === null) return (route) => fetchPageJson(`../${route}`, {});
+  sessionStorage.setItem(TOKEN_KEY, token);
+  return async (route) =>
+    /^[!-~]+$/.test(token)
+      ? fetchPageJson(`../${route}`, { authorization: `Bearer ${token}` })
+      : { kind: "refused", message: "a token consists of printable ASCII characters" };
+}
 
 function Page(): JSX.Element {
-  const feed = useFeed();
-  const { overview, history, failure } = feed;
+  const [token, setToken] = useState(() => tokenInAddress() ?? sessionStorage.getItem(TOKEN_KEY));
+  useEffect(() => {
+    const take = (): void => setToken((before) => tokenInAddress() ?? before);
+    addEventListener("hashchange", take);
+    return () => removeEventListener("hashchange", take);
+  }, []);
+  const read = useMemo(() => readerWith(token), [token]);
+  const feed = useFeed(read);
+  const { overview, failure } = feed;
   const state = failure === null ? overview?.state : undefined;
   document.title = state === undefined ? "Cairn" : `Cairn: ${state}`;
   return (
@@ -23,49 +45,25 @@ function Page(): JSX.Element {
       <header>
         <img src="icon.svg" alt="" width="28" height="28" />
         <h1>Cairn</h1>
-        {state !== undefined && <Badge state={state} />}
-        {overview !== null && (
-          <span class="muted">
-            cluster {overview.cluster?.slice(0, 8)}, last backup {backupAge(overview)}, updated{" "}
-            {clockTime(overview.time)}
-          </span>
-        )}
+        <Summary feed={feed} />
       </header>
-      {failure?.kind === "refused" && <TokenForm feed={feed} message={failure.message} />}
-      {failure?.kind === "silent" && (
-        <p class="banner" role="alert">
-          <strong>The node at {location.host} is not answering.</strong>{" "}
-          {overview !== null && `This is its report from ${clockTime(overview.time)}. `}
-          The page keeps trying; another node may answer sooner.
-        </p>
+      {failure?.kind === "refused" && (
+        <TokenForm refusal={token === null ? null : failure.message} setToken={setToken} />
       )}
-      {overview === null && failure === null && <p class="muted">Asking the nodes…</p>}
-      {overview !== null && (
-        <main class={failure === null ? "" : "outdated"}>
-          <ServicesPanel overview={overview} />
-          <Problems overview={overview} />
-          <Advice overview={overview} token={feed.token} />
-          <Addresses token={feed.token} isReady={overview.state === "healthy"} />
-          <Nodes overview={overview} />
-          <MergePanel overview={overview} history={history} />
-          <S3Panel overview={overview} history={history} />
-          <RequestsPanel history={history} />
-          <Volumes overview={overview} />
-          <Audits overview={overview} />
-          <Events overview={overview} />
-        </main>
-      )}
+      <main>
+        <Dashboard feed={feed} read={read} />
+      </main>
     </>
   );
 }
 
-function TokenForm({ feed, message }: { feed: Feed; message: string }): JSX.Element {
+function TokenForm(props: { refusal: string | null; setToken(token: string): void }): JSX.Element {
   return (
     <form
       class="panel token"
       onSubmit={(event) => {
         event.preventDefault();
-        feed.setToken(String(new FormData(event.currentTarget).get("token")).trim());
+        props.setToken(String(new FormData(event.currentTarget).get("token")).trim());
       }}
     >
       <h2>This cluster needs a token</h2>
@@ -77,7 +75,7 @@ function TokenForm({ feed, message }: { feed: Feed; message: string }): JSX.Elem
       <button type="submit" class="main">
         Show the cluster
       </button>
-      {feed.token !== null && <p role="alert">The token was refused: {message}</p>}
+      {props.refusal !== null && <p role="alert">The token was refused: {props.refusal}</p>}
     </form>
   );
 }

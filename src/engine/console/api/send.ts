@@ -51,7 +51,12 @@ export function parseRequestFailure(status: number, text: string): RequestFailur
     const { code, message } = JSON.parse(text).error;
     return new RequestFailure(status, code, message);
   }
-  const xml = readXml(text);
+  if (text.startsWith('{"Code"')) {
+    const { Code, Message } = JSON.parse(text);
+    return new RequestFailure(status, Code, Message);
+  }
+  // STS wraps its error in another element.
+  const xml = readXml(text).child("Error") ?? readXml(text);
   return new RequestFailure(status, xml.text("Code") ?? "", xml.text("Message") ?? "");
 }
 

@@ -2,7 +2,8 @@
  * The signed-in user, and requests with that user's credentials. The secret stays in this tab's memory,
  * or in its session storage if the user asks for that.
  */
-import type { ConsoleInfo } from "../../node/console/about.ts";
+import { ADMIN_API, type ConsoleInfo } from "../../node/console/about.ts";
+import type { AccountAction } from "../../s3/api/access/actions.ts";
 import {
   type Grant,
   grantsAllow,
@@ -10,29 +11,48 @@ import {
   type S3Credentials,
 } from "../../s3/api/auth/keys.ts";
 import type { XmlElement } from "../../s3/api/body/xml.ts";
-import { SharedState } from "../parts/state.ts";
+import { hrefOf, SharedState } from "../parts/state.ts";
 import { readXml } from "./read-xml.ts";
 import { parseRequestFailure, RequestFailure, sendXhr, type XhrOptions } from "./send.ts";
-import { signedHeaders, signedUrl, type UnsignedRequest, urlOf } from "./sign.ts";
+import {
+  type SigningKeys,
+  type StringMap,
+  signedHeaders,
+  signedUrl,
+  type UnsignedRequest,
+  urlOf,
+} from "./sign.ts";
 
 const STORED = "cairn-console";
 /** Reads are retried for as long as an election may take. */
 const READ_TIMEOUT_MS = 8_000;
 const RETRY_MS = 1_000;
 
-export type Login = S3Credentials | { readonly token: string };
+/** How the gateway refuses a temporary key that has expired or was revoked. */
+const ENDED_CODES = ["ExpiredToken", "InvalidToken", "InvalidAccessKeyId"];
+/** The longest delay that a browser's timer takes. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** A key. One from a provider also has the person's name and an expiry. */
+type Keys = SigningKeys & { readonly name?: string; readonly expiresMs?: number };
+type Folder = { readonly bucket: string; readonly prefix: string };
+export type Login = Keys | { readonly token: string };
 export type OwnIdentity = Readonly<Record<"policies" | "groups", readonly string[]>> & {
   readonly parent: string | null;
 };
-type Session = S3Credentials & {
+type Session = Keys & {
   readonly token: string | null;
   readonly grants: readonly Grant[];
   readonly identity: OwnIdentity | undefined;
+  readonly folders: readonly Folder[];
+  readonly actions: readonly AccountAction[];
 };
 export type ConsoleCall = UnsignedRequest &
   XhrOptions & { readonly timeoutMs?: number; onRetry?(): Promise<void> };
 
 export const session = new SharedState<Session | null>(null);
+/** Why nobody is signed in, if a sign-in has failed or a session has ended. */
+export const signInFailure = new SharedState<unknown>(undefined);
 let clockOffsetMs = 0;
 
 export const nowMs = (): number => Date.now() + clockOffsetMs;
@@ -54,16 +74,30 @@ export async function signIn(login: Login, isKept: boolean): Promise<void> {
   const token = "token" in login ? login.token : null;
   if (token !== null && !/^[!-~]+$/.test(token)) throw new Error("The token is wrong.");
   // As in `cairn s3`, the admin token acts on objects with the root key.
-  const keys =
+  const keys: Keys =
     "token" in login ? await callAdmin<S3Credentials>("access", undefined, token) : login;
   if (!isAccessKey(keys.accessKey)) throw new RequestFailure(403, "InvalidAccessKeyId");
-  const { grants, identity } = await callS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
-    ({ responseText }) => JSON.parse(responseText),
-    // With the admin token, sign in even if the root key is deleted, so that keys can still be managed.
-    (error: unknown) => (token === null ? Promise.reject(error) : { grants: [] }),
-  );
+  const asks = [{ path: "", query: { "cairn-grants": "" } }, adminAsk("GET cairn-actions")];
+  // The admin token signs in even without a quorum or a root key, for the health and the keys.
+  const timeoutMs = token === null ? READ_TIMEOUT_MS : 0;
+  const [{ grants = [], folders = [], identity } = {}, actions = []] = await Promise.all(
+    asks.map(async (ask) => JSON.parse((await callS3({ ...ask, timeoutMs }, keys)).responseText)),
+  ).catch((error: unknown) => (token === null ? Promise.reject(error) : []));
   if (isKept) sessionStorage.setItem(STORED, JSON.stringify(login));
-  session.set({ accessKey: keys.accessKey, secretKey: keys.secretKey, token, grants, identity });
+  const user = { ...keys, token, grants, folders, identity, actions };
+  const leftMs = (keys.expiresMs ?? Number.POSITIVE_INFINITY) - nowMs();
+  if (leftMs < TIMER_MS_MAX) setTimeout(() => session.value === user && endSession(), leftMs);
+  session.set(user);
+  const home = onlyFolder();
+  if (home !== undefined && location.hash === "") history.replaceState(null, "", hrefOf(home));
+}
+
+function endSession(): Error {
+  const ended = new Error("Your session has expired or was revoked. Sign in again to go on.");
+  sessionStorage.removeItem(STORED);
+  signInFailure.set(ended);
+  session.set(null);
+  return ended;
 }
 
 export async function resumeSession(): Promise<void> {
@@ -88,10 +122,32 @@ export async function callAdmin<T>(
   return JSON.parse(answer.responseText);
 }
 
+/** A request to MinIO's admin API, for an operation such as `GET list-users`. */
+export function adminAsk(operation: string, query: StringMap = {}): UnsignedRequest {
+  const [method = "", name] = operation.split(" ");
+  return { method, path: `${ADMIN_API}/${name}`, query, headers: { "x-cairn-admin": "1" } };
+}
+
+export async function callOperation<T>(
+  operation: string,
+  query?: StringMap,
+  body?: object | string,
+): Promise<T> {
+  const text = typeof body === "object" ? JSON.stringify(body) : body;
+  const { responseText } = await callS3({
+    ...adminAsk(operation, query),
+    ...(text && { body: text }),
+  });
+  return JSON.parse(responseText || "null");
+}
+
+/** Whether the gateway allowed an action at sign-in. This hides what would be refused, and enforces nothing. */
+export const may = (action: AccountAction): boolean => requireSession().actions.includes(action);
+
 /** Sends an S3 request. A read is retried after transient errors, and a write only if it has `timeoutMs`. */
 export async function callS3(
   call: ConsoleCall,
-  keys: S3Credentials = requireSession(),
+  keys: SigningKeys = requireSession(),
 ): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
   for (let failedMs: number | undefined; ; ) {
@@ -99,6 +155,7 @@ export async function callS3(
       return await sendXhr(method, urlOf(call), signedHeaders(keys, call, nowMs()), call);
     } catch (error) {
       if (!(error instanceof RequestFailure) || call.signal?.aborted) throw error;
+      if (keys.sessionToken && ENDED_CODES.includes(error.code)) throw endSession();
       if (error.code === "RequestTimeTooSkewed" && failedMs === undefined) await fetchAbout();
       else if (!error.isPassing || performance.now() - (failedMs ?? performance.now()) >= timeoutMs)
         throw error;
@@ -130,12 +187,26 @@ export const putSetting = (bucket: string, name: string, body = ""): Promise<unk
 export const presignedLink = (ask: UnsignedRequest, lastsS = 3_600): string =>
   signedUrl(requireSession(), ask, nowMs(), lastsS);
 
-/** The prefixes of a bucket that the signed-in key has grants for. They guide navigation, and enforce nothing. */
-export function grantedPrefixes(bucket: string): string[] {
-  const { grants } = requireSession();
-  const prefixes = grants.flatMap((grant) =>
-    grantsAllow([grant], null, bucket, null) ? [grant.prefix ?? ""] : [],
+/** The folder in which the key starts, if its grants and policies name only one. */
+function onlyFolder(): Folder | undefined {
+  const { grants, folders } = requireSession();
+  const [first, ...others] = [...grants, ...folders].map(({ bucket, prefix }) => ({
+    bucket,
+    prefix: prefix ?? "",
+  }));
+  const isOnly = others.every(
+    (each) => each.bucket === first?.bucket && each.prefix === first.prefix,
   );
+  return isOnly && first?.bucket !== "*" ? first : undefined;
+}
+
+/** The prefixes at which the signed-in key enters a bucket. They guide navigation, and enforce nothing. */
+export function grantedPrefixes(bucket: string): string[] {
+  const { grants, folders } = requireSession();
+  const prefixes = [
+    ...grants.filter((grant) => grantsAllow([grant], null, bucket, null)),
+    ...folders.filter((folder) => [bucket, "*"].includes(folder.bucket)),
+  ].map(({ prefix }) => prefix ?? "");
   const isOpen = prefixes.length === 0 || grantsAllow(grants, "l", bucket, null);
   return isOpen ? [""] : [...new Set(prefixes)];
 }

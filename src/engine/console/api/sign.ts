@@ -10,12 +10,15 @@ import { ALGORITHM, amzTime, canonicalRequest, UNSIGNED_PAYLOAD } from "../../s3
 import { encodePath, uriEncode } from "../../s3/api/request.ts";
 
 export type StringMap = Readonly<Record<string, string>>;
+export type SigningKeys = S3Credentials & { readonly sessionToken?: string | undefined };
 export type UnsignedRequest = {
   readonly method?: string;
   /** `BUCKET/KEY`, not encoded. */
   readonly path: string;
   readonly query?: StringMap;
   readonly headers?: StringMap;
+  /** A text is signed, and a file is not. */
+  readonly body?: Blob | string;
 };
 
 const BLOCK_BYTES = 64;
@@ -43,7 +46,7 @@ function signatureOf({ secretKey }: S3Credentials, ask: UnsignedRequest, time: s
     query: Object.entries(ask.query ?? {}),
     headers,
     signedHeaders: [...headers.keys()].sort(),
-    payloadHash: UNSIGNED_PAYLOAD,
+    payloadHash: ask.headers?.["x-amz-content-sha256"] ?? UNSIGNED_PAYLOAD,
   });
   const scope = scopeOf(time);
   const key = scope.split("/").reduce(hmac, utf8(`AWS4${secretKey}`));
@@ -55,9 +58,15 @@ export function urlOf({ path, query = {} }: UnsignedRequest): string {
   return `s3?path=${encodePath(`/${path}`)}${parameters.join("")}`;
 }
 
-export function signedHeaders(keys: S3Credentials, ask: UnsignedRequest, nowMs: number): StringMap {
+export function signedHeaders(keys: SigningKeys, ask: UnsignedRequest, nowMs: number): StringMap {
   const time = amzTime(nowMs);
-  const headers = { ...ask.headers, "x-amz-content-sha256": UNSIGNED_PAYLOAD, "x-amz-date": time };
+  const headers = {
+    ...ask.headers,
+    ...(keys.sessionToken && { "x-amz-security-token": keys.sessionToken }),
+    "x-amz-content-sha256":
+      typeof ask.body === "string" ? hex(sha256(utf8(ask.body))) : UNSIGNED_PAYLOAD,
+    "x-amz-date": time,
+  };
   const fields = [
     `Credential=${keys.accessKey}/${scopeOf(time)}`,
     `SignedHeaders=${[...Object.keys(headers), "host"].sort().join(";")}`,
@@ -67,7 +76,7 @@ export function signedHeaders(keys: S3Credentials, ask: UnsignedRequest, nowMs: 
 }
 
 export function signedUrl(
-  keys: S3Credentials,
+  keys: SigningKeys,
   ask: UnsignedRequest,
   nowMs: number,
   lastsS: number,
@@ -79,6 +88,7 @@ export function signedUrl(
     "X-Amz-Credential": `${keys.accessKey}/${scopeOf(time)}`,
     "X-Amz-Date": time,
     "X-Amz-Expires": String(lastsS),
+    ...(keys.sessionToken && { "X-Amz-Security-Token": keys.sessionToken }),
     "X-Amz-SignedHeaders": "host",
   };
   return `${urlOf({ ...ask, query })}&X-Amz-Signature=${signatureOf(keys, { ...ask, query }, time)}`;

@@ -6,7 +6,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Button, ErrorNotice } from "./elements.tsx";
 import { refresh, SharedState } from "./state.ts";
 
-/** The text of a form's field, which is empty for a box that is not ticked. */
+/** The text of a form's field. It is empty for a box that is not ticked, and boxes of one name give a line each. */
 export type FormReader = (name: string) => string;
 type Action = (fields: FormReader) => Promise<unknown>;
 
@@ -14,7 +14,7 @@ export const dialog = new SharedState<JSX.Element | null>(null);
 
 export function fieldsOf(form: HTMLFormElement | null): FormReader {
   const data = new FormData(form ?? undefined);
-  return (name) => String(data.get(name) ?? "");
+  return (name) => data.getAll(name).join("\n");
 }
 
 type Submit = {

@@ -6,6 +6,7 @@ import type { JSX } from "preact";
 import { Semaphore } from "../../base/semaphore.ts";
 import { pluralized, shellQuote, sizeText } from "../../base/text.ts";
 import type { ConsoleInfo } from "../../node/console/about.ts";
+import { REGION } from "../../s3/api/auth/keys.ts";
 import { LOCK_ENABLED_HEADER } from "../../s3/api/lock/headers.ts";
 import type { BucketTotals } from "../../s3/api/own-operations.ts";
 import {
@@ -60,10 +61,18 @@ export function Buckets(): JSX.Element {
   const pages = usePages(async (from: string | undefined) => {
     const query = { "max-buckets": "50", "continuation-token": from ?? "" };
     const xml = await fetchXml({ path: "", query });
-    const items = (xml.child("Buckets")?.all("Bucket") ?? []).flatMap((each) => {
-      const [bucket, created] = [each.required("Name"), each.text("CreationDate")];
-      return grantedPrefixes(bucket).map((prefix) => ({ bucket, prefix, created }));
-    });
+    const listed = new Map(
+      xml
+        .child("Buckets")
+        ?.all("Bucket")
+        .map((each) => [each.required("Name"), each.text("CreationDate")]),
+    );
+    // A policy for one folder may hide its bucket from that list.
+    for (const { bucket, prefix } of from === undefined ? requireSession().folders : [])
+      if (prefix !== "" && !listed.has(bucket)) listed.set(bucket, null);
+    const items = [...listed].flatMap(([bucket, created]) =>
+      grantedPrefixes(bucket).map((prefix) => ({ bucket, prefix, created })),
+    );
     return { items, next: xml.text("ContinuationToken") };
   });
   return (
@@ -88,7 +97,7 @@ export function Buckets(): JSX.Element {
                   to={{ bucket, prefix }}
                   icon="bucket"
                 />{" "}
-                <BucketBadges bucket={bucket} />
+                {prefix === "" && <BucketBadges bucket={bucket} />}
               </th>
               {prefix === "" ? <Total bucket={bucket} /> : <td />}
               <td>{timeText(created)}</td>
@@ -140,29 +149,48 @@ function connectScript({ s3, hasOwnAuthority }: ConsoleInfo): string {
   const copy = hasOwnAuthority
     ? "mkdir -p ~/.mc/certs/CAs && cp ca-cert.pem ~/.mc/certs/CAs/\n"
     : "";
+  const { accessKey, secretKey, sessionToken } = requireSession();
+  // A person from a provider has no other key than this temporary one.
+  const secret = sessionToken
+    ? `${shellQuote(secretKey)}\nexport AWS_SESSION_TOKEN=${shellQuote(sessionToken)}`
+    : "YOUR-SECRET-KEY";
+  const alias = sessionToken
+    ? `export MC_HOST_cairn="${s3?.replace("//", () => "//$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY:$AWS_SESSION_TOKEN@")}"`
+    : 'mc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"';
   return `export S3_ENDPOINT=${shellQuote(s3 ?? "")}
-export AWS_ACCESS_KEY_ID=${shellQuote(requireSession().accessKey)}
-export AWS_SECRET_ACCESS_KEY=YOUR-SECRET-KEY
+export AWS_ACCESS_KEY_ID=${shellQuote(accessKey)}
+export AWS_SECRET_ACCESS_KEY=${secret}
+export AWS_REGION=${REGION}
 
 aws --endpoint-url "$S3_ENDPOINT"${trust} s3 ls
-${copy}mc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"`;
+${copy}${alias}`;
 }
 
 export function Connect(): JSX.Element {
+  const { expiresMs } = requireSession();
   return (
     <Section title="Connect a client">
       <p>
         Any S3 client works, with path-style addressing and any region. This is the node's own S3
         address. Behind a proxy or a published port, use that address instead.
       </p>
+      {expiresMs && (
+        <p class="note">
+          This is your temporary key. Keep it secret. It has your rights until {timeText(expiresMs)}
+          .
+        </p>
+      )}
       <Await for={useLoad(fetchAbout)}>
         {(about) => (
           <>
             {about.hasOwnAuthority && (
               <p class="note warn">
-                Every client must trust this cluster's own certificate authority. An administrator
-                saves it with <code>cairn tls ca &gt; ca-cert.pem</code>, or gives you a file with
-                all that you need from <code>cairn s3 bucket share BUCKET</code>.
+                Every client must trust this cluster's own certificate authority.{" "}
+                <a href="ca-cert.pem" download>
+                  Download ca-cert.pem
+                </a>
+                . If your browser does not trust this page, compare it with what{" "}
+                <code>cairn tls ca</code> prints.
               </p>
             )}
             <Copyable text={connectScript(about)} />

@@ -8,11 +8,12 @@ import { shellQuote } from "../../base/text.ts";
 import { type Grant, parseGrant, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import { callAdmin, fetchAbout, type OwnIdentity, requireSession } from "../api/session.ts";
 import { Confirm, Dialog, DialogButton, dialog, type FormReader } from "../parts/dialog.tsx";
-import { Button, Copyable, Field, SafeText, Section, Table } from "../parts/elements.tsx";
-import { useLoad, usePages } from "../parts/state.ts";
+import { Button, Copyable, Field, SafeText, Section } from "../parts/elements.tsx";
+import { Listing } from "../parts/listing.tsx";
+import { useLoad } from "../parts/state.ts";
 import { TOKEN_HINT } from "./sign-in.tsx";
+import { EndingAccounts } from "./users.tsx";
 
-const PAGE_KEYS = 100;
 const RIGHTS = Object.entries({
   r: "read",
   w: "write",
@@ -65,11 +66,11 @@ function identityLine({ parent, policies, groups }: OwnIdentity): JSX.Element {
 export const Keys = (): JSX.Element => (requireSession().token === null ? <OwnKey /> : <AllKeys />);
 
 function OwnKey(): JSX.Element {
-  const { accessKey, grants, identity } = requireSession();
+  const { accessKey, grants, identity, sessionToken } = requireSession();
   const hasAdminToken = useLoad(fetchAbout).value?.hasAdminToken ?? true;
   return (
     <Section title={`Your key, ${accessKey}`}>
-      {identity && identityLine(identity)}
+      {identity && identityLine(sessionToken ? { ...identity, parent: null } : identity)}
       {grants.map(grantLine)}
       <p class="note">
         {hasAdminToken
@@ -82,12 +83,12 @@ function OwnKey(): JSX.Element {
 
 const revoke = ({ accessKey }: Key): Promise<unknown> => callAdmin("revoke", { accessKey });
 
+const listKeys = async (): Promise<Key[]> =>
+  (await callAdmin<{ keys: Key[] }>("keys")).keys.filter((key) => !key.isRevoked);
+const accountsOf = async (parent: string): Promise<Key[]> =>
+  (await listKeys()).filter(({ identity }) => identity?.parent === parent);
+
 function AllKeys(): JSX.Element {
-  const pages = usePages(async (from: number | undefined = 0) => {
-    const keys = (await callAdmin<{ keys: Key[] }>("keys")).keys.filter((key) => !key.isRevoked);
-    const end = from + PAGE_KEYS;
-    return { items: keys.slice(from, end), next: end < keys.length ? end : null };
-  });
   const row = (key: Key): JSX.Element => (
     <tr key={key.accessKey}>
       <th>
@@ -110,26 +111,22 @@ function AllKeys(): JSX.Element {
             )}
             <Confirm verb="Delete" title="Delete this key" isDanger action={() => revoke(key)}>
               {key.accessKey} and its shared links stop working at once. This cannot be undone.
+              <EndingAccounts parent={key.accessKey} load={accountsOf} />
             </Confirm>
           </>
         )}
       </td>
     </tr>
   );
+  const create = (
+    <DialogButton label="Create key" class="main">
+      <KeyEditor />
+    </DialogButton>
+  );
   return (
-    <>
-      <div class="row">
-        <h1 class="grow">Access keys</h1>
-        <DialogButton label="Create key" class="main">
-          <KeyEditor />
-        </DialogButton>
-      </div>
-      <section class="panel stack keys">
-        <Table pages={pages} columns={["Key", "Grants", ""]} empty="There are no keys.">
-          {row}
-        </Table>
-      </section>
-    </>
+    <Listing title="Access keys" create={create} columns={["Key", "Grants"]} load={listKeys}>
+      {row}
+    </Listing>
   );
 }
 

@@ -12,6 +12,7 @@ import {
   nowMs,
   nullIfNotFound,
   presignedLink,
+  requireSession,
 } from "../api/session.ts";
 import type { UnsignedRequest } from "../api/sign.ts";
 import { Dialog, DialogButton } from "../parts/dialog.tsx";
@@ -123,11 +124,11 @@ function Details({ ask, head }: Shown): JSX.Element {
       <h2>Metadata</h2>
       {metadata.length === 0 ? <p class="muted">None</p> : <PropertyList facts={metadata} />}
       <h2>Tags</h2>
-      <Await for={tags}>
-        {(facts) =>
-          facts.length === 0 ? <p class="muted">None</p> : <PropertyList facts={facts} />
-        }
-      </Await>
+      {tags.value?.length ? (
+        <PropertyList facts={tags.value} />
+      ) : (
+        <p class="muted">{tags.error ? "Not available" : tags.value && "None"}</p>
+      )}
     </Section>
   );
 }
@@ -160,7 +161,7 @@ function Share({ ask }: { ask: UnsignedRequest }): JSX.Element {
     await fetchAbout();
     return {
       url: new URL(presignedLink(ask, lastsS), location.href).href,
-      endMs: nowMs() + lastsS * 1_000,
+      endMs: Math.min(nowMs() + lastsS * 1_000, requireSession().expiresMs ?? Infinity),
     };
   }, lastsS);
   return (

@@ -14,6 +14,8 @@ export type ConsoleInfo = {
 
 /** The fixed host name for which the console signs S3 requests, since a proxy may change the real one. */
 export const SIGNED_HOST = "console";
+/** Where MinIO's admin API lies, as `BUCKET/KEY`. */
+export const ADMIN_API = "minio/admin/v3";
 /** The headers in which the console relays S3's original Content-Type and Content-Encoding. */
 export const TYPE_HEADER = "x-cairn-content-type";
 export const ENCODING_HEADER = "x-cairn-content-encoding";

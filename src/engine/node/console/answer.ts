@@ -1,7 +1,9 @@
 /**
  * Answers the requests of the console's port (docs/reference/console.md): the console's own files,
- * signed S3 requests, and the admin port's routes for keys and quotas. It decides no access itself.
+ * signed S3 requests, signing in, and the admin port's routes for keys, quotas and health. It decides
+ * no access itself.
  */
+import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
   errorAnswer,
@@ -11,24 +13,39 @@ import {
   jsonAnswer,
   NO_STORE,
   splitTarget,
+  textAnswer,
 } from "../../http/types.ts";
 import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { Payload } from "../../s3/api/body/payload.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import { answerFile } from "../page/files.ts";
-import type { ConsoleInfo } from "./about.ts";
-import { relayS3 } from "./relay.ts";
+import { ADMIN_API, type ConsoleInfo } from "./about.ts";
+import { forGateway, relayS3, relaySignIn } from "./relay.ts";
 
-const ADMIN_ROUTES = ["access", "keys", "add-key", "update-key", "revoke", "quota"].map(
-  (name) => `/admin/s3/${name}`,
+/** The reports behind the health page, which only read. */
+const REPORTS = ["overview", "overview/findings", "status", "s3/status"].map(
+  (name) => `/admin/${name}`,
 );
+const ADMIN_ROUTES = [
+  "access",
+  "keys",
+  "add-key",
+  "update-key",
+  "revoke",
+  "quota",
+  "buckets",
+  "usage",
+]
+  .map((name) => `/admin/s3/${name}`)
+  .concat(REPORTS);
 
 const UNSIGNED = { hash: UNSIGNED_PAYLOAD, signing: null, isChecksumOfBody: true };
 
 export type ConsoleParts = {
   about(): ConsoleInfo;
   s3(request: S3Request): Promise<S3Response | null>;
+  adminToken(): string | null;
   readonly answerAdmin: HttpHandler;
 };
 
@@ -40,12 +57,49 @@ export async function answerConsole(
   const { path } = splitTarget(request.target);
   try {
     if (path === "/s3") return await relayS3(request, parts.s3);
+    if (path === "/sign-in") return await relaySignIn(request, parts.s3);
+    if (path === "/oauth_callback") return await answerFile("console", request.method, "");
     if (path === "/about") return jsonAnswer(200, parts.about());
+    if (path === "/ca-cert.pem") return await answerAuthority(parts);
+    if (REPORTS.includes(path) && request.headers.get("authorization")?.startsWith("AWS"))
+      return await reportToKey(request, path.slice("/admin".length), parts);
     if (ADMIN_ROUTES.includes(path)) return await relayAdmin(request, parts);
     return await answerFile("console", request.method, path.slice(1));
   } catch (error) {
     return error instanceof S3Error ? errorAnswer("USAGE", error.message) : failureAnswer(error);
   }
+}
+
+/** Reads a route of the admin port as the node itself. Nothing of a client's request gets there. */
+async function readAsNode(target: string, parts: ConsoleParts): Promise<HttpAnswer> {
+  const headers = new Map([["host", "localhost"]]);
+  if (parts.adminToken() !== null) headers.set("authorization", `Bearer ${parts.adminToken()}`);
+  const answer = await parts.answerAdmin({
+    method: "GET",
+    target,
+    header: (name) => headers.get(name),
+    body: () => Promise.resolve(new Uint8Array(0)),
+    signal: new AbortController().signal,
+  });
+  return { ...answer, headers: { ...answer.headers, ...NO_STORE } };
+}
+
+async function reportToKey(
+  request: S3Request,
+  target: string,
+  parts: ConsoleParts,
+): Promise<S3Response | null> {
+  const relayed = forGateway(request);
+  // Without this header, a bucket named minio could answer with an object.
+  relayed.headers.set("x-cairn-admin", "1");
+  const check = await parts.s3({ ...relayed, target: `/${ADMIN_API}/cairn-health` });
+  return check?.status === 204 ? readAsNode(target, parts) : check;
+}
+
+/** The certificate of the cluster's own authority, which the admin port also gives to anyone. */
+async function answerAuthority(parts: ConsoleParts): Promise<HttpAnswer> {
+  const { certificate } = JSON.parse(fromUtf8((await readAsNode("/authority", parts)).body));
+  return textAnswer(200, "application/x-pem-file", certificate, NO_STORE);
 }
 
 async function relayAdmin(request: S3Request, parts: ConsoleParts): Promise<HttpAnswer> {

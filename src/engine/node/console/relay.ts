@@ -16,6 +16,16 @@ import { ENCODING_HEADER, SAFE_IMAGE_TYPE, SIGNED_HOST, TYPE_HEADER } from "./ab
 const KEPT_HEADER =
   /^(content-(length|range)|accept-ranges|etag|last-modified|retry-after|x-amz-.*)$/;
 
+/** A request of the console's port, as the gateway gets it. */
+export function forGateway(request: S3Request): S3Request {
+  const headers = new Map(request.headers).set("host", SIGNED_HOST);
+  // Without an origin, the bucket's CORS rules do not apply.
+  headers.delete("origin");
+  // An Authorization header with a non-AWS scheme is meant for a proxy, and is dropped.
+  if (headers.get("authorization")?.startsWith("AWS") === false) headers.delete("authorization");
+  return { ...request, headers, isFromConsole: true };
+}
+
 export async function relayS3(
   request: S3Request,
   gateway: (request: S3Request) => Promise<S3Response | null>,
@@ -24,11 +34,8 @@ export async function relayS3(
   const query = parseQuery(target.slice("/s3?".length));
   const path = query.get("path") ?? "";
   query.delete("path");
-  const headers = new Map(request.headers).set("host", SIGNED_HOST);
-  // Without an origin, the bucket's CORS rules do not apply.
-  headers.delete("origin");
-  // An Authorization header with a non-AWS scheme is meant for a proxy, and is dropped.
-  if (headers.get("authorization")?.startsWith("AWS") === false) headers.delete("authorization");
+  const relayed = forGateway(request);
+  const { headers } = relayed;
   const isLink = query.has("X-Amz-Signature") && (method === "GET" || method === "HEAD");
   // Unsigned requests are rejected: another website could send them from an IP address that a bucket
   // policy trusts.
@@ -37,9 +44,8 @@ export async function relayS3(
   const name = path.slice(path.lastIndexOf("/") + 1) + (query.has("cairn-proof") ? ".proof" : "");
   const parameters = [...query].map((pair) => pair.map(uriEncode).join("="));
   const response = await gateway({
-    ...request,
+    ...relayed,
     target: `${encodePath(path)}?${parameters.join("&")}`,
-    headers,
     sendAhead: (head, text) => request.sendAhead(harmless(head, name), text),
     lane: lane && {
       store: lane.store,
@@ -48,6 +54,12 @@ export async function relayS3(
   });
   return response && { ...response, ...harmless(response, name) };
 }
+
+/** Hands a step of the sign-in at a provider to STS. It is a POST to `/`, which reaches no bucket. */
+export const relaySignIn: typeof relayS3 = async (request, gateway) => {
+  const response = await gateway({ ...forGateway(request), method: "POST", target: "/" });
+  return response && { ...response, ...harmless(response, "sign-in") };
+};
 
 function harmless({ status, headers }: ResponseHead, name: string): ResponseHead {
   const { "content-type": type = "", "content-encoding": encoding } = headers;

@@ -167,6 +167,7 @@ export class S3Host {
         hasOwnAuthority: this.node.tls?.auto != null,
       }),
       s3: (request) => this.answer(request),
+      adminToken: () => this.node.adminToken,
       answerAdmin,
     };
     this.console = { port, parts };

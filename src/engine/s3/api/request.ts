@@ -20,6 +20,8 @@ export type S3Request = {
   readonly isSecure: boolean;
   /** The TLS version, such as 1.3, or null without TLS. */
   readonly tlsVersion: number | null;
+  /** Whether the console's port has passed the request on. */
+  readonly isFromConsole?: true;
   /** Whether the client has closed the connection. */
   isGone(): boolean;
   /** Sends part of the body early, preceded by `head` the first time. The final response then adds only its body. */

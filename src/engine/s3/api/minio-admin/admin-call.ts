@@ -60,6 +60,10 @@ export class Fields {
   }
 }
 
+/** Whether the console asks, which sends and takes plain JSON in place of MinIO's sealed envelope. */
+export const isConsoleCall = ({ request }: S3Call): boolean =>
+  request.isFromConsole === true && request.headers.has("x-cairn-admin");
+
 /** Reads one of MinIO's words for a status. */
 export function isDisabledIn(status: string | undefined): boolean | undefined {
   if (status === undefined) return undefined;
@@ -120,6 +124,7 @@ export class AdminCall {
   }
 
   async sealedFields(): Promise<Fields> {
+    if (isConsoleCall(this.call)) return new Fields(await this.text());
     const body = await this.call.payload(BODY_BYTES_MAX).bytes();
     const plain = await openEnvelope(this.call.caller.key?.secretKey ?? "", body);
     return new Fields(plain === null ? "" : lenientText(plain));

@@ -11,7 +11,14 @@ import { S3Error } from "../errors.ts";
 import type { S3Response } from "../request.ts";
 import type { S3Route } from "../routes.ts";
 import { ACCOUNT_OPERATIONS } from "./accounts.ts";
-import { AdminCall, AdminError, type AdminOperation, invalidArgument } from "./admin-call.ts";
+import {
+  AdminCall,
+  AdminError,
+  type AdminOperation,
+  invalidArgument,
+  isConsoleCall,
+} from "./admin-call.ts";
+import { CONSOLE_OPERATIONS } from "./console.ts";
 import { sealEnvelope } from "./envelope.ts";
 import { POLICY_OPERATIONS } from "./policies.ts";
 import { SERVER_OPERATIONS } from "./server.ts";
@@ -40,8 +47,10 @@ export function adminRouteOf(call: S3Call): S3Route | null {
   if (bucketName !== "minio" || !/^(admin|kms)\/v\d/.test(key)) return null;
   // A bucket may have that name. Its objects must not swallow a command such as disabling a user.
   const isBucket = call.read((rows) => findBucket(rows, bucketName)) !== null;
-  if (isBucket && headers.get("user-agent")?.includes("madmin") !== true) return null;
-  const operation = OPERATIONS.get(`${request.method} ${key.replace(/^admin\/v[34]\//, "")}`);
+  const isConsole = isConsoleCall(call);
+  if (isBucket && !isConsole && headers.get("user-agent")?.includes("madmin") !== true) return null;
+  const name = `${request.method} ${key.replace(/^admin\/v[34]\//, "")}`;
+  const operation = OPERATIONS.get(name) ?? (isConsole ? CONSOLE_OPERATIONS[name] : undefined);
   if (operation === undefined)
     throw new S3Error(
       "NotImplemented",
@@ -59,7 +68,7 @@ async function answer(call: S3Call, [form, run]: AdminOperation): Promise<S3Resp
   const body = JSON.stringify(await run(new AdminCall(call))) ?? "";
   if (form === "no content") return { status: 204, headers: {} };
   const headers = { "content-type": "application/json", "cache-control": "no-store" };
-  if (form === "json") return { status: 200, headers, body };
+  if (form === "json" || isConsoleCall(call)) return { status: 200, headers, body };
   const sealed = await sealEnvelope(key.secretKey, utf8(body), call.services.random);
   return { status: 200, headers, body: sealed };
 }

@@ -1,0 +1,16 @@
+/**
+ * What the console adds to MinIO's admin API (docs/reference/console.md).
+ */
+import { ACCOUNT_ACTIONS } from "../access/actions.ts";
+import { accountEffect } from "../access/key-rights.ts";
+import type { AdminOperation } from "./admin-call.ts";
+
+export const CONSOLE_OPERATIONS: Readonly<Record<string, AdminOperation>> = {
+  // The console shows only the pages and buttons for these actions.
+  "GET cairn-actions": [
+    "json",
+    async ({ call }) => ACCOUNT_ACTIONS.filter((action) => accountEffect(call, action) === "allow"),
+  ],
+  // The console's port shows the cluster's health to a key that passes this.
+  "GET cairn-health": ["no content", async (admin) => admin.require("admin:ServerInfo")],
+};
