@@ -7,7 +7,7 @@ import { eventually } from "../cluster/eventually.ts";
 import { tool } from "./volume-cluster.ts";
 
 const PACKAGES =
-  "systemd-sysv,udev,dbus,kmod,nbd-client,e2fsprogs,mount,libstdc++6,linux-image-cloud-amd64";
+  "systemd-sysv,udev,dbus,kmod,nbd-client,e2fsprogs,mount,libstdc++6,postgresql-15,linux-image-cloud-amd64";
 /** Compiling and collecting are very slow under emulation. */
 const SETTINGS = Object.entries(SHORT_RUN_SETTINGS).map((each) => each.join("="));
 const GUEST_MS = 400_000;
@@ -55,6 +55,7 @@ export class DebianGuest {
     for (const [path, from] of Object.entries(programs))
       await tool("install", from, join(copy, path));
     await tool("chroot", copy, "systemctl", "enable", "shell", "systemd-networkd");
+    await tool("chroot", copy, "systemctl", "mask", "postgresql");
     await tool("mkfs.ext4", "-q", "-d", copy, this.path("image"), "8G");
   }
 

@@ -5,6 +5,7 @@ import { runExt4 } from "./ext4-run.ts";
 import { runKernel } from "./kernel-run.ts";
 import { runFailovers, runVolumeKills } from "./kill-run.ts";
 import { runPostgres } from "./postgres-run.ts";
+import { runResume } from "./resume-run.ts";
 import { runSnapshotExt4, runSnapshotSpeed } from "./snapshot-run.ts";
 import { runVolumeSpeed } from "./speed-run.ts";
 import { runUnits } from "./units-run.ts";
@@ -66,6 +67,12 @@ export const volumeExperiments = (
     description:
       "the units of volume attach in a Debian guest, through boots, kills and shutdowns; needs root, qemu and mmdebstrap (or: volume-units DIR, which keeps the download)",
     run: ([root]) => outcomeOf(runUnits(root)),
+  },
+  {
+    name: "volume-resume",
+    description:
+      "PostgreSQL in that guest while attach is killed, restarted and upgraded, and its volume grows or is lost (volume-resume LAST-RELEASE-BINARY [DIR])",
+    run: ([release = "cairn", root]) => outcomeOf(runResume(release, root)),
   },
   {
     name: "volume-postgres",

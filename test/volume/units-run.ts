@@ -5,6 +5,7 @@
 import { doesNotMatch, match } from "node:assert/strict";
 import { say } from "../lab/lab.ts";
 import { DebianGuest } from "./debian-guest.ts";
+import { guestNodes, mountScript } from "./mounted-guest.ts";
 import { MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 
@@ -46,13 +47,6 @@ sed -i 's/ node run / node run --no-merge /' /etc/systemd/system/cairn.service
 systemctl enable --no-reload --now cairn
 cairn volume create own --size 64M --exclusive --cluster /var/lib/cairn --timeout 2m`;
 
-/** The steps of "Mount a file system" in docs/volumes.md. */
-const mountScript = (name: string, where: string): string => `cairn volume attach ${name} ${where} &
-until [ -e /dev/cairn/${name} ]; do kill -0 $!; sleep 1; done
-mkfs.ext4 -q /dev/cairn/${name}
-kill $!; wait
-cairn volume attach ${name} ${where} --units /srv/${name} | sh`;
-
 const KILL = "systemctl kill --kill-whom=main --signal=KILL cairn-volume-far";
 const IS_FAILED = "systemctl --failed | grep cairn-volume-far";
 const PF_MEMALLOC_NOIO = 0x8_0000;
@@ -81,40 +75,18 @@ async function reboot(guest: DebianGuest): Promise<void> {
 }
 
 async function killAttach(guest: DebianGuest, cluster: VolumeCluster): Promise<void> {
-  await guest.run(`systemd-run --unit=holder sh -c 'cd /srv/far && touch held && exec sleep 1d'`);
-  await guest.until("[ -e /srv/far/held ]");
-  await guest.run(`cp /opt/required /opt/synced; ${KILL}`);
-  await guest.until(IS_FAILED);
-  await guest.run("systemctl stop holder after; systemctl restart /srv/far");
-  await guest.run("grep -xf /opt/synced /srv/far/required");
-  await mustWrite(guest, ["required"]);
-  say(
-    "after a kill, a mount that stayed busy showed as a failed unit, and a restart brought it back",
-  );
   await cluster.kill(...cluster.ids);
   await guest.until("find /opt/required ! -newermt '5 seconds ago' | grep -q .");
   await guest.run(KILL);
-  await guest.until("! mountpoint -q /srv/far");
   await cluster.startAll();
-  await mustWrite(guest, ["required"]);
-  say("after a kill amid an outage, a service that requires the mount came back with it");
+  await mustWrite(guest);
+  doesNotMatch(await guest.run("dmesg"), /I\/O error/);
+  say("after a kill amid an outage, the services went on without an error");
   await guest.run("nbd-client -d $(readlink /dev/cairn/far)");
   await guest.until(IS_FAILED);
-  await guest.run("systemctl restart /srv/far; systemctl start after");
+  await guest.run("systemctl stop after; systemctl restart /srv/far; systemctl start after");
   await mustWrite(guest);
   say("a disconnected device showed as a failed unit");
-}
-
-/** The steps of docs/volumes.md. */
-async function grow(guest: DebianGuest, cluster: VolumeCluster): Promise<void> {
-  await cluster.run("volume", "resize", "far", "--size", "128M");
-  const said = await guest.run(`systemctl stop after
-systemctl stop /srv/far && systemctl restart cairn-volume-far
-systemctl start /srv/far after
-resize2fs /dev/cairn/far`);
-  match(said, /is now 131072 \(1k\) blocks/);
-  await mustWrite(guest);
-  say("the file system has grown");
 }
 
 async function loseCluster(guest: DebianGuest, cluster: VolumeCluster): Promise<void> {
@@ -140,10 +112,9 @@ export async function runUnits(root: string | undefined): Promise<string[]> {
   await using cluster = await VolumeCluster.open();
   await using guest = new DebianGuest(cluster.bench.folder, root);
   await cluster.create("far", 64 * MIB, "abc", { exclusive: true });
-  const nodes = cluster.ids.map((id) => cluster.uri(id).replace("127.0.0.1", "10.0.2.2"));
   await guest.install();
   await guest.boot();
-  await guest.run(mountScript("far", `--nodes ${nodes}`));
+  await guest.run(mountScript("far", guestNodes(cluster)));
   await guest.run(OWN_NODE);
   await guest.run(mountScript("own", "--cluster /var/lib/cairn"));
   await guest.run(WRITER);
@@ -155,7 +126,6 @@ export async function runUnits(root: string | undefined): Promise<string[]> {
   say("both volumes are mounted");
   await reboot(guest);
   await killAttach(guest, cluster);
-  await grow(guest, cluster);
   await loseCluster(guest, cluster);
   await cluster.run("volume", "delete", "far", "--yes");
   await guest.until(IS_FAILED);

@@ -2,22 +2,23 @@
  * `cairn volume attach`: serves a volume on this machine, as a socket or a device that outlives any node.
  */
 
-import { existsSync } from "node:fs";
-import { mkdir } from "node:fs/promises";
-import { dirname, resolve } from "node:path";
+import { closeSync, existsSync } from "node:fs";
+import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import {
+  claimDevice,
+  type DeviceClaim,
   devicePath,
-  endDeadDevice,
   isDeviceBusy,
   isShuttingDown,
   NbdDevice,
-  prepareDevices,
+  prepareDevice,
   socketPath,
   unmount,
 } from "../../engine/client/attach/device.ts";
 import { deriveAttachmentId } from "../../engine/client/attach/identity.ts";
+import { openKernelSocket } from "../../engine/client/attach/kernel-socket.ts";
 import { NodeAddresses, rosterFromUrls } from "../../engine/client/attach/nodes.ts";
 import { SocketServer } from "../../engine/client/attach/socket-server.ts";
 import { WATCH_MS, Watchdog } from "../../engine/client/attach/watchdog.ts";
@@ -25,13 +26,16 @@ import { NbdLink } from "../../engine/client/nbd-link.ts";
 import { openNotifier } from "../../engine/node/daemon/supervisor.ts";
 import { Trust } from "../../engine/node/http/client-trust.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { FailoverGateway, type GrantedExport } from "../../engine/volume/attach/failover.ts";
+import {
+  FailoverGateway,
+  type GrantedExport,
+  type JoinOutcome,
+} from "../../engine/volume/attach/failover.ts";
 import type { Roster } from "../../engine/volume/attach/roster.ts";
 import { BufferPool } from "../../engine/volume/buffer-pool.ts";
 import { VOLUME_LIMITS } from "../../engine/volume/host.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
-import type { ExportRefusal } from "../../engine/volume/nbd/handshake.ts";
-import { attachmentTag } from "../../engine/volume/owner/clients/generations.ts";
+import { type Attachment, attachmentTag } from "../../engine/volume/owner/clients/generations.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { realPathOf } from "../node/unit.ts";
 import { volumeNameArg } from "./arguments.ts";
@@ -68,8 +72,16 @@ const options = [
     value: "DIR",
     description: "only print the systemd units that mount the volume at this directory",
   },
+  {
+    name: "abandon",
+    type: "flag",
+    description: "only fail the device that a killed process has left, so that it can be unmounted",
+  },
 ] as const;
 type AttachContext = Context<typeof options, readonly [typeof volumeNameArg]>;
+
+const socketOf = (ctx: AttachContext): string =>
+  resolve(ctx.options.socket ?? socketPath(ctx.args.name));
 
 /** Returns a list of the cluster's nodes that is kept up to date. */
 async function watchNodes(ctx: AttachContext, trust: Trust, until: AbortSignal): Promise<Roster> {
@@ -97,16 +109,13 @@ function unlessEngineError(error: unknown): void {
 /** Builds the gateway that fails over between nodes. It logs each distinct refusal once, until I/O resumes. */
 function failoverOf(
   ctx: AttachContext,
+  client: Attachment,
   roster: Roster,
   trust: Trust,
   failures: string[],
   bufferPool: BufferPool,
 ): FailoverGateway {
   const { name } = ctx.args;
-  const client = deriveAttachmentId(
-    resolve(ctx.options.socket ?? socketPath(name)),
-    ctx.options.identity,
-  );
   const printed = new Set<string>();
   return new FailoverGateway({
     limits: VOLUME_LIMITS,
@@ -139,15 +148,17 @@ function failoverOf(
 async function opened(
   ctx: AttachContext,
   failover: FailoverGateway,
+  claim: DeviceClaim | null,
 ): Promise<GrantedExport | null> {
-  const { promise, resolve } = Promise.withResolvers<GrantedExport | ExportRefusal | null>();
-  const cancel = failover.join(resolve);
+  const { promise, resolve } = Promise.withResolvers<JoinOutcome | null>();
+  const cancel = claim ? failover.joinDevice(claim.recorder, resolve) : failover.join(resolve);
   if (ctx.signal.aborted) resolve(null);
   ctx.signal.addEventListener("abort", () => resolve(null));
   const text = `${ctx.args.name}: still waiting for the cluster, or for the holder, if that has this attachment's ID`;
   using _late = setTimeout(() => ctx.logLine(text), ASK_AGAIN_MS);
   const outcome = await promise.finally(cancel);
   if (outcome === null || !("refused" in outcome)) return outcome;
+  if (claim?.device) throw await claim.device.refuse(outcome.refused, outcome.hint);
   const code = outcome.isTemporary ? "BAD_OPTION" : "NOT_FOUND";
   throw new EngineError(code, `${ctx.args.name}: ${outcome.refused}`);
 }
@@ -169,29 +180,83 @@ async function waitUntil(
  * Runs the device's watchdog. Its error is left unhandled, so that the process exits without waiting
  * for an unmount.
  */
-async function watchDevice(ctx: AttachContext, failover: FailoverGateway): Promise<never> {
+async function watchDevice(
+  ctx: AttachContext,
+  failover: FailoverGateway,
+  claim: DeviceClaim,
+): Promise<never> {
   const { name } = ctx.args;
   const watchdog = new Watchdog({ isShuttingDown, unmount: () => unmount(name) });
   for (;;) {
     await sleep(WATCH_MS, undefined, { ref: false });
     const isDisconnected = failover.isIdle && !ctx.signal.aborted;
-    await watchdog.check({
-      failure: isDisconnected ? `${devicePath(name)} was disconnected` : failover.failure,
-      oldestId: failover.requests.open.keys().next().value,
+    const failure = isDisconnected ? `${devicePath(name)} was disconnected` : failover.failure;
+    const health = {
+      failure: claim.recorder.connection ? failure : null,
+      // The requests of a device that is not resumed yet wait in the kernel.
+      oldestId: claim.recorder.predecessor ? 0 : failover.requests.open.keys().next().value,
       awaitsUnmount: ctx.signal.aborted && existsSync(devicePath(name)),
+    };
+    await watchdog.check(health).catch(async (error) => {
+      await claim.device?.fail();
+      throw error;
     });
   }
+}
+
+/** Serves the device until it is unmounted after a stop, or left to a successor at SIGUSR2. */
+async function serveDevice(
+  ctx: AttachContext,
+  failover: FailoverGateway,
+  claim: DeviceClaim,
+  granted: GrantedExport,
+  stack: AsyncDisposableStack,
+): Promise<string> {
+  const { name } = ctx.args;
+  const link = devicePath(name);
+  const socket = await openKernelSocket(name, granted);
+  try {
+    await claim.device?.adopt({ socket: socket.fd, sizeBytes: granted.sizeBytes });
+    claim.device ??= await NbdDevice.connect(name, claim.backend, socket.fd, granted);
+  } catch (error) {
+    granted.connection.disconnect();
+    throw error;
+  } finally {
+    closeSync(socket.fd);
+  }
+  const { device } = claim;
+  let isLeaving = false;
+  process.on("SIGUSR2", async () => {
+    if (isLeaving) return;
+    isLeaving = true;
+    ctx.logLine(`flushing, and then leaving ${link} to the next process`);
+    await socket.handOver(failover);
+    // An orderly close would release an exclusive volume.
+    process.exit(0);
+  });
+  stack.defer(async () => {
+    const isFree = async (): Promise<boolean> => !(await isDeviceBusy(device.path));
+    await waitUntil(ctx, isFree, `waiting for ${link} to be unmounted`);
+    await device.disconnect();
+  });
+  const follow = (): void => {
+    const sizeBytes = failover.offer?.sizeBytes ?? 0;
+    if (sizeBytes <= socket.served.sizeBytes) return;
+    socket.served.sizeBytes = sizeBytes;
+    void device.grow(sizeBytes).then(() => ctx.logLine(`${link} has ${sizeBytes} bytes now`));
+  };
+  stack.adopt(setInterval(follow, STOP_POLL_MS), clearInterval);
+  return `${link} (${device.path})`;
 }
 
 async function serve(
   ctx: AttachContext,
   failover: FailoverGateway,
+  device: DeviceClaim | null,
   stack: AsyncDisposableStack,
 ): Promise<void> {
   const { name } = ctx.args;
-  const socket = resolve(ctx.options.socket ?? socketPath(name));
-  const isDevice = ctx.options.socket === undefined;
-  if (isDevice) await mkdir(dirname(socket), { recursive: true });
+  const socket = socketOf(ctx);
   const server = new SocketServer(name, failover);
   await server.listen(socket);
   stack.defer(async () => {
@@ -202,26 +267,14 @@ async function serve(
       `${name}: waiting for a node to take the last writes`,
     );
   });
-  if (isDevice) await endDeadDevice(name);
   const notify = openNotifier(process.env["NOTIFY_SOCKET"]);
-  if (isDevice && notify !== null) void watchDevice(ctx, failover);
-  const granted = await opened(ctx, failover);
+  if (device !== null && notify !== null) void watchDevice(ctx, failover, device);
+  const granted = await opened(ctx, failover, device);
   if (granted === null) return;
   const { sizeBytes, isReadOnly, connection } = granted;
-  const device = await (isDevice ? NbdDevice.connect(name, socket) : Promise.resolve(null)).finally(
-    () => connection.close(),
-  );
-  if (device !== null)
-    stack.defer(async () => {
-      await waitUntil(
-        ctx,
-        async () => !(await isDeviceBusy(device.path)),
-        `waiting for ${devicePath(name)} to be unmounted`,
-      );
-      await device.disconnect();
-    });
   const uri = `nbd+unix:///${name}?socket=${encodeURI(socket)}`;
-  const place = device === null ? uri : `${devicePath(name)} (${device.path})`;
+  if (device === null) connection.close();
+  const place = device === null ? uri : await serveDevice(ctx, failover, device, granted, stack);
   await ctx.answer(
     {
       event: "ready",
@@ -238,12 +291,24 @@ async function serve(
   while (!ctx.signal.aborted) await pause(ASK_AGAIN_MS, ctx.signal);
 }
 
+/** Fails the device that a process has left, so that its requests end and it can be unmounted. */
+async function abandon(ctx: AttachContext): Promise<void> {
+  const { name } = ctx.args;
+  await prepareDevice(name);
+  const device = await NbdDevice.find(name);
+  await device?.fail();
+  await ctx.answer(
+    { name, device: device?.path ?? null },
+    device ? `${device.path} now fails all requests; unmount it` : `${name} has no device here`,
+  );
+}
+
 export const volumeAttach = command({
   name: "volume attach",
   finishesUnread: true,
   summary: "Serve a volume on this machine, through whichever node is up",
   details:
-    "It runs until SIGINT or SIGTERM, and waits for as long as the cluster is away. When its node fails, it sends the unflushed writes to another. Without --socket it needs root, nbd-client and Linux's nbd module.",
+    "It runs until SIGINT or SIGTERM, and waits for as long as the cluster is away. When its node fails, it sends the unflushed writes to another. Without --socket it needs root and Linux's nbd module. That device outlives the process: after SIGUSR2 or a kill, its requests wait, and the same command resumes it if no write was lost.",
   args: [volumeNameArg],
   options,
   errors: [
@@ -272,10 +337,15 @@ export const volumeAttach = command({
         "USAGE",
         "volume attach: --identity needs a name, and excludes --units",
       );
+    if (ctx.options.abandon && (socket ?? units) !== undefined)
+      throw new EngineError("USAGE", "volume attach: --abandon excludes --socket and --units");
+    if (ctx.options.abandon) return abandon(ctx);
     if (units !== undefined) return printUnits(ctx, name, realPathOf(units), ctx.options.nodes);
     // Ignore SIGHUP: a mount or a virtual machine outlives the terminal that started this command.
     process.on("SIGHUP", () => {});
-    if (socket === undefined) await prepareDevices();
+    const fresh = deriveAttachmentId(socketOf(ctx), identity);
+    const device = socket === undefined ? await claimDevice(name, fresh) : null;
+    const client = device?.attachment ?? fresh;
     const failures = [] as string[];
     const bufferPool = new BufferPool(false);
     const over = new AbortController();
@@ -284,7 +354,7 @@ export const volumeAttach = command({
       stack.defer(() => over.abort());
       const trust = new Trust();
       const roster = await watchNodes(ctx, trust, over.signal);
-      const failover = failoverOf(ctx, roster, trust, failures, bufferPool);
+      const failover = failoverOf(ctx, client, roster, trust, failures, bufferPool);
       const { tickMs } = VOLUME_LIMITS;
       stack.adopt(
         setInterval(() => failover.tick(tickMs), tickMs),
@@ -295,7 +365,7 @@ export const volumeAttach = command({
         clearInterval,
       );
       stack.defer(() => failover.tick(0));
-      await serve(ctx, failover, stack);
+      await serve(ctx, failover, device, stack);
     }
     if (failures.length > 0) throw new EngineError("VOLUME_WRITES_LOST", `${name}: ${failures[0]}`);
   },

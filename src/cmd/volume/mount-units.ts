@@ -1,11 +1,17 @@
 /**
- * `cairn volume attach --units`: prints a systemd service that attaches a volume, and a unit that
- * mounts it. Both are wrapped in a shell script that installs them, and nothing is installed here.
+ * `cairn volume attach --units`: prints a systemd service that attaches a volume, a unit that mounts it,
+ * and a service that lets a shutdown end. They are wrapped in a shell script that installs them, and
+ * nothing is installed here.
  */
 
 import { dirname, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { endDeadDeviceCommand, mountablePath } from "../../engine/client/attach/device.ts";
+import {
+  devicePath,
+  evidencePath,
+  lockPath,
+  mountablePath,
+} from "../../engine/client/attach/device.ts";
 import {
   formatNodesOption,
   NodeAddresses,
@@ -46,6 +52,8 @@ export async function printUnits(
 ): Promise<void> {
   if (dir === "/") throw new EngineError("BAD_OPTION", "--units cannot mount the root directory");
   const [service, mount] = [`cairn-volume-${name}.service`, `${unitNameOf(dir)}.mount`];
+  const guard = `cairn-device-${name}.service`;
+  const abandon = selfCommand("volume", "attach", name, "--abandon").map(quoteUnitWord).join(" ");
   const trust = new Trust();
   const words = selfCommand("volume", "attach", name, ...(await clusterWords(ctx, nodes, trust)));
   const variables = TLS_VARIABLES.flatMap((each) => {
@@ -57,7 +65,8 @@ export async function printUnits(
   const units = {
     [service]: `[Unit]
 Description=Cairn volume ${name}
-Wants=network-online.target ${mount}
+Wants=network-online.target ${mount} ${guard}
+StartLimitIntervalSec=0
 # A node on this machine stops only after the volume is unmounted.
 After=network-online.target cairn.service
 RequiresMountsFor=${quoteUnitWord(dirname(dir))}
@@ -72,21 +81,25 @@ TimeoutStopSec=infinity
 # The bare directory becomes immutable, so that nothing is written there while the mount is missing.
 ExecStartPre=-:sh -c 'mkdir -p "$0" && mountpoint -q "$0" || chattr +i "$0"' ${quoteUnitWord(dir)}
 ExecStart=:${words.map(quoteUnitWord).join(" ")}
-# The device of a killed process is disconnected, or its requests would hang.
-# The restart then waits for the unmount, however long the mount's services take to stop.
-ExecStopPost=-:sh -c '${endDeadDeviceCommand(name)} && systemctl stop "$0"' ${quoteUnitWord(dir)}
-${variables.join("")}Restart=on-failure
-RestartSec=5
-# 7 is a dead mount, which needs an operator.
-RestartPreventExitStatus=7
+# At a restart, the process leaves the mounted device to its successor.
+RestartKillSignal=SIGUSR2
+# A stop unmounts first. So does the restart of a process that keeps no evidence, such as one of 0.7.0.
+ExecStop=-:sh -c 'if systemctl list-jobs ${service} | grep -q " stop " || [ ! -e ${evidencePath(name)} ]; then systemctl stop "$0"; fi' ${quoteUnitWord(dir)}
+# 7 is a dead device. Its mount and that mount's services stop, and it needs an operator.
+ExecStopPost=-:sh -c '[ "$EXIT_STATUS" != 7 ] || systemctl stop --no-block "$0"' ${quoteUnitWord(dir)}
+${variables.join("")}Restart=always
+RestartSec=2
+RestartPreventExitStatus=7 143
 SuccessExitStatus=143
 KillMode=mixed
 OOMScoreAdjust=-1000
 `,
     [mount]: `[Unit]
 Description=File system on the Cairn volume ${name}
-BindsTo=${service}
+# A stronger dependency would unmount at each restart of the service.
+Wants=${service}
 After=${service}
+AssertPathExists=${devicePath(name)}
 
 [Mount]
 What=${mountablePath(name)}
@@ -96,6 +109,17 @@ TimeoutSec=infinity
 
 [Install]
 WantedBy=remote-fs.target
+`,
+    [guard]: `[Unit]
+Description=Device of the Cairn volume ${name}
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+# At a shutdown, the device fails once no process serves it. Its unmount would wait for ever otherwise.
+ExecStop=:flock ${lockPath(name)} true
+ExecStop=:${abandon}
+TimeoutStopSec=infinity
 `,
   };
   const dropIns = {

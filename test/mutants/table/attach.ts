@@ -12,6 +12,7 @@ const decided = byTestIn("volume/attach-failover");
 const watched = byTestIn("volume/attach-watchdog");
 const simulated = byTestIn("sim/volume-clients");
 const connected = byTestIn("volume/attach-sockets");
+const resumed = byTestIn("volume/attach-resume");
 const described = byTestIn("volume/nbd-info");
 const seeded = (name: string, edit: Edit): Mutant => ({
   name: `attach.${name}`,
@@ -20,11 +21,48 @@ const seeded = (name: string, edit: Edit): Mutant => ({
 });
 
 const ROSTER = "volume/attach/roster";
+const RESUME = "volume/attach/resume";
 const FAILOVER = "volume/attach/failover";
 
 export const attachMutants: readonly Mutant[] = [
   byTestIn("volume/attach-sockets")("disc-drops-writes", "has sent DISC", [
     "«graceMs > 0» && isDisconnect",
+    "false",
+  ]),
+  seeded("resume-without-evidence", [RESUME, "missingWrite(evidence, reads)", "null"]),
+  resumed("resumes-failed-device", "is refused", [RESUME, "evidence.failure !== null", "false"]),
+  resumed("resumes-other-cluster", "is refused", [RESUME, "cluster !== evidence.cluster", "false"]),
+  resumed("resumes-other-volume", "is refused", [
+    RESUME,
+    "!isSameVolume(lineage.identity, evidence.identity)",
+    "false",
+  ]),
+  resumed("resumes-without-hold", "is refused", [RESUME, "if («hasLostHold» ||", "false"]),
+  resumed("resumes-read-only", "is refused", [
+    RESUME,
+    "isReadOnly && !evidence.isReadOnly",
+    "false",
+  ]),
+  resumed("resumes-other-history", "is refused", [
+    RESUME,
+    "hasLostWrites(lineage, evidence.flushed, newest)",
+    "false",
+  ]),
+  resumed("resumes-over-other-writer", "is refused", [
+    RESUME,
+    "!matchesSample(sample, target)",
+    "false",
+  ]),
+  resumed("resumes-unread", "cannot be read", [
+    FAILOVER,
+    "error === null ? newest : undefined",
+    "newest",
+  ]),
+  resumed("answer-unrecorded", "before the step", ["recorder.answered(request);", ";"]),
+  resumed("generation-unrecorded", "before the step", ["this.hooks.advanced();", ";"]),
+  resumed("trim-answered-unflushed", "a trim", [FAILOVER, "kind !== DATA", "false"]),
+  byTestIn("volume/attach-device")("foreign-record-used", "another device", [
+    "record.backend !== backend",
     "false",
   ]),
   seeded("kept-writes-forgotten", [FAILOVER, "requests.reopenAll();", ";"]),
@@ -39,7 +77,7 @@ export const attachMutants: readonly Mutant[] = [
   ]),
   seeded("new-admin-ports-unasked", [ROSTER, "admin ?? []", "[]"]),
   seeded("abandoned-write-sent", [FAILOVER, "each.connection === connection", "false"]),
-  seeded("orphans-replayed", ["lineage?.isHolder === true", "true"]),
+  seeded("orphans-replayed", [FAILOVER, "lineage?.isHolder === true", "true"]),
   seeded("everyone-holds", [
     "volume/attach/lineage",
     "effectiveHost(map.exclusive, caller) === map.exclusive?.holder",
@@ -148,7 +186,11 @@ export const attachMutants: readonly Mutant[] = [
     "this.link === null || «this.unansweredCount > 0»",
     "false",
   ]),
-  decided("lost-flush-unseen", "has lost a flushed write", [FAILOVER, "!matches(target)", "false"]),
+  decided("lost-flush-unseen", "has lost a flushed write", [
+    FAILOVER,
+    "!matchesSample(sample, target)",
+    "false",
+  ]),
   decided("identity-unchecked", "vouched for by its stamp", [
     FAILOVER,
     "!isSame && this.offer !== null",

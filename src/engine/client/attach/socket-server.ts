@@ -7,6 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { type Task, until } from "../../host/task.ts";
 import { fileError } from "../../node/os/write-file.ts";
 import { ClientSocket } from "../../node/volume/client-socket.ts";
+import type { Connection } from "../../volume/attach/connection.ts";
 import type { FailoverGateway, GrantedExport } from "../../volume/attach/failover.ts";
 import {
   type Export,
@@ -36,7 +37,7 @@ const host: SessionOptions["host"] = {
 };
 
 /** Removes the socket that a killed process has left, and nothing else. */
-async function clear(path: string): Promise<void> {
+export async function clearSocket(path: string): Promise<void> {
   const found = await lstat(path).catch(() => null);
   if (found === null) return;
   if (!found.isSocket()) throw new EngineError("BAD_OPTION", `${path} exists, and is no socket`);
@@ -55,6 +56,43 @@ function readIfClosed(socket: Bun.Socket<ClientSocket>): void {
   }
 }
 
+/** The runtime's handlers for a socket whose `data` is a `ClientSocket`, which `open` must set. */
+export const clientHandlers = (
+  open: (socket: Bun.Socket<ClientSocket>) => void,
+  closed?: (client: ClientSocket) => void,
+): Bun.SocketHandler<ClientSocket, "uint8array"> => ({
+  binaryType: "uint8array",
+  open,
+  data: ({ data }, chunk) => data.onData(chunk),
+  drain: ({ data }) => data.onDrain(),
+  end: ({ data }) => data.onEnd(),
+  close: ({ data }) => {
+    closed?.(data);
+    data.onClose(DISC_GRACE_MS);
+  },
+  error: (_, error) => {
+    throw error; // our own bug: a connection error closes the socket instead
+  },
+});
+
+/** Starts the transmission phase of a client. */
+export function startSession(
+  client: ClientSocket,
+  connection: Connection,
+  served: Export,
+  terms: NegotiatedOptions,
+): void {
+  client.served = new NbdSession({
+    host,
+    id: served.name,
+    transport: client,
+    served,
+    terms,
+    readBlocksMax: DATA_BLOCKS_MAX,
+    connect: (session) => Object.assign(connection, { client: session }),
+  });
+}
+
 export class SocketServer {
   private readonly name: string;
   private readonly failover: FailoverGateway;
@@ -68,30 +106,18 @@ export class SocketServer {
   }
 
   async listen(path: string): Promise<void> {
-    const socket = {
-      binaryType: "uint8array",
-      open: (opened) => this.accept(opened),
-      data: ({ data }, chunk: Uint8Array) => data.onData(chunk),
-      drain: ({ data }) => data.onDrain(),
-      end: ({ data }) => data.onEnd(),
-      close: ({ data }) => {
-        clearInterval(this.clients.get(data));
-        this.clients.delete(data);
-        data.onClose(DISC_GRACE_MS);
+    const socket = clientHandlers(
+      (opened) => this.accept(opened),
+      (client) => {
+        clearInterval(this.clients.get(client));
+        this.clients.delete(client);
       },
-      error: (_, error) => {
-        throw error; // our own bug: a connection error closes the socket instead
-      },
-    } satisfies Bun.SocketHandler<ClientSocket, "uint8array">;
-    await clear(path);
+    );
+    await clearSocket(path);
     const umask = process.umask(OWNER_ONLY);
     try {
-      const options = {
-        unix: path,
-        allowHalfOpen: true,
-        socket: socket as Bun.SocketHandler<ClientSocket>,
-      };
-      this.listener = Bun.listen(options);
+      const options = { unix: path, allowHalfOpen: true, socket: socket as object };
+      this.listener = Bun.listen<ClientSocket>(options);
     } catch (cause) {
       throw fileError(path, cause);
     } finally {
@@ -146,19 +172,7 @@ export class SocketServer {
       },
       start: (rest) => {
         if (granted === null) return;
-        const { connection } = granted;
-        const connect: SessionOptions["connect"] = (session) =>
-          Object.assign(connection, { client: session });
-        const served = exportOf(granted);
-        client.served = new NbdSession({
-          host,
-          id: name,
-          transport: client,
-          served,
-          terms: agreed,
-          readBlocksMax: DATA_BLOCKS_MAX,
-          connect,
-        });
+        startSession(client, granted.connection, exportOf(granted), agreed);
         client.served.push(rest);
       },
     });

@@ -1,10 +1,16 @@
 /**
  * A simulated `cairn volume attach` on a machine that is no node, with one client at a time. That client
- * must never see an error, nor miss an answered write.
+ * must never see an error, nor miss an answered write. A client that is a block device outlives the
+ * process, unless the next one refuses to resume it.
  */
 import { nextChance, pickRandom } from "../../base/prng.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
-import { FailoverGateway } from "../../volume/attach/failover.ts";
+import {
+  type Evidence,
+  EvidenceRecorder,
+  type EvidenceStore,
+} from "../../volume/attach/evidence.ts";
+import { FailoverGateway, type JoinOutcome } from "../../volume/attach/failover.ts";
 import type { ExportLink, LinkHooks } from "../../volume/attach/finder.ts";
 import type { Roster } from "../../volume/attach/roster.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
@@ -29,12 +35,15 @@ export type RemoteOptions = LinkOptions & {
   report(invariant: string): void;
 };
 
+type Sending = (connection: Connection) => void;
 type Client = WriterHistory & {
-  readonly socket: ((connection: Connection) => void)[];
+  socket: Sending[];
   connection: Connection | null;
   isWaiting: boolean;
-  /** The number of requests in flight. */
-  openCount: number;
+  /** The requests in flight, which a device sends again to a new process. */
+  readonly open: Set<Sending>;
+  /** What a device's process has stored for its successor. It is null for other clients. */
+  evidence: Evidence | null;
   /** Whether any of the client's writes was acknowledged. */
   hasWritten: boolean;
 };
@@ -45,7 +54,7 @@ export class RemoteClient {
   private failover: FailoverGateway;
   private links: SimulatedLink[] = [];
   private cancelJoin = (): void => {};
-  private runCount = 0;
+  private runCount = 1;
   private linkCount = 0;
   private tickedMs = 0;
 
@@ -59,7 +68,7 @@ export class RemoteClient {
   act(): void {
     const { cluster, rng, draw, region } = this.options;
     for (let left = pickRandom(rng, [1, 2, 4]); left > 0; left--)
-      if ((this.client?.openCount ?? 0) < OPEN_MAX) this.submit(draw([region]));
+      if ((this.client?.open.size ?? 0) < OPEN_MAX) this.submit(draw([region]));
     if (nextChance(rng, 0.04)) this.cut(pickRandom(rng, [1, 2, 4]) * cluster.limits.leaseMs);
   }
 
@@ -76,53 +85,75 @@ export class RemoteClient {
     this.client = null;
     this.cancelJoin();
     client.connection?.close(true);
+    // A successor exits if it does not resume its device.
+    if (client.evidence !== null && client.connection === null) this.restart();
   }
 
   restart(): void {
     for (const link of this.links) if (!link.isClosed) link.close(false);
     this.killClient();
+    this.runCount++;
     this.failover = this.start();
+  }
+
+  /** Kills the process under a device, and starts its successor. `mustResume` says that nothing can be lost. */
+  succeed(mustResume = false): void {
+    const { client } = this;
+    if (!client?.evidence) return;
+    for (const link of this.links) if (!link.isClosed) link.close(false);
+    this.failover = this.start();
+    Object.assign(client, { connection: null, isWaiting: false, socket: [...client.open] });
+    this.join(client, true, (why) => {
+      if (mustResume) this.options.report(`V19 a device that has lost nothing fails: ${why}`);
+      this.restart();
+    });
   }
 
   submit(request: IoRequest): void {
     const { history, map, report } = this.options;
     this.client ??= this.connect();
     const { client } = this;
-    const answer = (judge: () => void): IoDone => {
-      client.openCount++;
-      return (error) => {
-        client.openCount--;
+    const send = (judge: () => void, start: (to: Connection, done: IoDone) => void): void => {
+      const sending: Sending = (connection) => start(connection, done);
+      const done: IoDone = (error) => {
+        client.open.delete(sending);
         if (client !== this.client) return;
         const isKeptOut = error === "EPERM" && map.exclusive !== undefined && !client.hasWritten;
         if (error === null) judge();
         else if (error !== "ENOSPC" && !isKeptOut)
           report(`V16 a ${request.kind} through attach fails: ${this.failover.failure ?? error}`);
       };
+      client.open.add(sending);
+      client.socket.push(sending);
     };
     if (request.kind === "write") {
       const sent = history.sent(client, request.sectors, request.value);
-      const done = answer(() => {
+      const judge = (): void => {
         history.answered(sent, false);
         client.hasWritten = true;
-      });
-      client.socket.push((connection) => {
+      };
+      send(judge, (connection, done) => {
         client.isWaiting = !connection.write(toDiskWrite(request, done, connection));
       });
     } else if (request.kind === "flush") {
       const covered = history.answeredBy(client);
-      const done = answer(() => history.flushed(covered));
-      client.socket.push((connection) => connection.flush(done));
+      send(
+        () => history.flushed(covered),
+        (connection, done) => connection.flush(done),
+      );
     } else {
       const bounds = history.boundsNow(client, sectorsOf(request.range));
       const data = new Uint8Array(request.range.count * BLOCK_BYTES).fill(0xee);
-      const done = answer(() => history.read(bounds, data));
-      client.socket.push((connection) => connection.read(request.range, data, 0, done));
+      send(
+        () => history.read(bounds, data),
+        (connection, done) => connection.read(request.range, data, 0, done),
+      );
     }
   }
 
   private start(): FailoverGateway {
     const { cluster, roster, id } = this.options;
-    const run = String(++this.runCount).padStart(PROCESS_DIGITS, "0");
+    const run = String(this.runCount).padStart(PROCESS_DIGITS, "0");
     return new FailoverGateway({
       limits: cluster.limits,
       bufferPool: new BufferPool(true),
@@ -153,19 +184,35 @@ export class RemoteClient {
       socket: [],
       connection: null,
       isWaiting: false,
-      openCount: 0,
+      open: new Set(),
+      evidence: null,
       hasWritten: false,
     };
+    const { rng, report } = this.options;
+    this.join(client, nextChance(rng, 0.6), (why) => report(`V16 attach is refused: ${why}`));
+    return client;
+  }
+
+  private join(client: Client, isDevice: boolean, refused: (why: string) => void): void {
     const resume = (): void => {
       client.isWaiting = false;
     };
-    this.cancelJoin = this.failover.join((outcome) => {
-      if ("refused" in outcome)
-        return this.options.report(`V16 attach is refused: ${outcome.refused}`);
-      client.connection = outcome.connection;
-      client.connection.client = { id: "", unreadBytes: () => 0, resume, confirm() {}, close() {} };
-    });
-    return client;
+    const own = { id: "", unreadBytes: () => 0, resume, confirm() {}, close() {} };
+    const joined = (outcome: JoinOutcome): void => {
+      if ("refused" in outcome) refused(outcome.refused);
+      else client.connection = Object.assign(outcome.connection, { client: own });
+    };
+    const store: EvidenceStore = {
+      replace(evidence) {
+        client.evidence = structuredClone(evidence);
+      },
+      append(entry) {
+        client.evidence &&= { ...client.evidence, entries: [...client.evidence.entries, entry] };
+      },
+    };
+    this.cancelJoin = isDevice
+      ? this.failover.joinDevice(new EvidenceRecorder(store, client.evidence), joined)
+      : this.failover.join(joined);
   }
 
   /** The client's machine runs after each event of the world. */

@@ -73,6 +73,7 @@ export class RemoteAttachments {
     else if (roll < 6 && this.mode !== "alone") this.current.restart();
     else if (roll < 10 && this.mode !== "alone")
       cluster.begin(pickRandom(rng, cluster.nodeIds), (node) => this.command(node));
+    else if (roll < 15) this.current.succeed();
     else if (roll < 85) this.current.act();
     else if (this.refresh() && cluster.nodeIds.length > 1 && nextChance(rng, 0.3))
       this.addresses.replaceOne();
@@ -87,7 +88,8 @@ export class RemoteAttachments {
       const roll = nextBelow(rng, 100);
       if (roll < 40) this.cutPower();
       else this.current.cut(roll < 50 ? 2 * ANSWERS_MS : cluster.limits.leaseMs);
-      if (nextChance(rng, 0.6)) {
+      if (nextChance(rng, 0.5)) this.current.succeed();
+      else if (nextChance(rng, 0.6)) {
         this.current.killClient();
         this.current = pickRandom(rng, this.all);
         this.finish([draw([region]), draw([region]), { kind: "flush" }]);
@@ -96,6 +98,9 @@ export class RemoteAttachments {
       this.finish([{ kind: "read", range: region }]);
     }
     this.finish([{ kind: "flush" }]);
+    // Another attachment may take an exclusive volume that this one has not written to.
+    this.current.succeed(this.current.client?.hasWritten);
+    this.finish([{ kind: "read", range: region }]);
   }
 
   check(): void {
@@ -117,7 +122,7 @@ export class RemoteAttachments {
     const { current } = this;
     const { world } = this.options.cluster;
     for (const request of requests) current.submit(request);
-    const isOver = (): boolean => current.client?.openCount === 0 || world.violations.length > 0;
+    const isOver = (): boolean => !current.client?.open.size || world.violations.length > 0;
     runFor(world, ANSWERS_MS, isOver);
     if (!isOver()) throw new BrokenInvariant("L1 requests through attach get no answer");
   }

@@ -6,11 +6,12 @@
 import { DEAD_LINK_MS } from "../../host/link-watch.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
-import type { IoError } from "../disk.ts";
+import type { IoError, Write } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
 import type { ExportRefusal } from "../nbd/handshake.ts";
 import type { Stamp } from "../stamp.ts";
 import { Connection, type ConnectionHooks, failOperation, type IoOperation } from "./connection.ts";
+import type { Evidence, EvidenceRecorder } from "./evidence.ts";
 import {
   type Dialer,
   type ExportLink,
@@ -22,12 +23,15 @@ import {
 } from "./finder.ts";
 import { hasLostWrites, isSameVolume } from "./lineage.ts";
 import { isReplay, RequestTracker, type TrackedRequest } from "./requests.ts";
-import { type BlockSample, BlockSamples } from "./samples.ts";
+import { judgeResume, readsFor, standingSamples } from "./resume.ts";
+import { type BlockSample, BlockSamples, matchesSample } from "./samples.ts";
 
 /** The cap on the timeout for a silent node. The timeout starts at one lease, and grows on a slow volume. */
 const CALL_TIMEOUT_MS_MAX = 60_000;
 /** The delay before the retained writes are resent to a full volume. */
 const FULL_MS = 1_000;
+/** How often the volume of a block device is probed for a new size. */
+const MEASURE_MS = 1_000;
 const REPLACED = "the volume was restored, rolled back or created again";
 
 export type FailoverDeps = Dialer & {
@@ -37,7 +41,8 @@ export type FailoverDeps = Dialer & {
 };
 
 export type GrantedExport = ExportOffer & { readonly connection: Connection };
-type Joining = (outcome: GrantedExport | ExportRefusal) => void;
+export type JoinOutcome = GrantedExport | (ExportRefusal & { readonly hint?: string | undefined });
+type Joining = (outcome: JoinOutcome) => void;
 
 const isOrphan = ({ connection }: TrackedRequest): boolean => connection?.state === "ended";
 
@@ -45,6 +50,8 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   readonly requests: RequestTracker;
   /** Why clients get EIO, or null. It is cleared once they have all disconnected. */
   failure: string | null = null;
+  /** The export size and access that the newest client was given, or null without clients. A device's size grows. */
+  offer: ExportOffer | null = null;
   private readonly deps: FailoverDeps;
   private readonly finder: NodeFinder;
   private readonly connections = new Set<Connection>();
@@ -61,8 +68,9 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   private probe: ExportLink | null = null;
   /** Whether the link has verified the volume and replayed the retained writes. */
   private isResumed = false;
-  /** The export size and access that the newest client was given, or null without clients. */
-  private offer: ExportOffer | null = null;
+  /** The recorder of the client that is a block device, or null if there is none. */
+  private recorder: EvidenceRecorder | null = null;
+  private measuredMs = 0;
   private identity: string | undefined;
   /** The newest transaction of the volume that one of this gateway's flushes has made durable. */
   private flushed: Stamp | null = null;
@@ -87,8 +95,12 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
 
   /** Whether the gateway has no clients, no unanswered requests and no unflushed writes. */
   get isIdle(): boolean {
-    const { connections, joining, requests } = this;
-    return connections.size + joining.size + requests.open.size + requests.heldBytes === 0;
+    return this.connections.size + this.joining.size === 0 && this.isFlushed;
+  }
+
+  /** Whether every request is answered, and every write flushed. */
+  get isFlushed(): boolean {
+    return this.requests.open.size + this.requests.heldBytes === 0;
   }
 
   /** Adds a client, which waits until a node serves the volume. Returns a function that cancels the wait. */
@@ -98,17 +110,36 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     return () => void this.joining.delete(done);
   }
 
+  /** Adds a client that is a block device. It is refused if the evidence of its predecessor does not hold. */
+  joinDevice(recorder: EvidenceRecorder, done: Joining): () => void {
+    const { predecessor } = recorder;
+    if (predecessor !== null) {
+      this.recorder = recorder;
+      this.offer = { sizeBytes: predecessor.sizeBytes, isReadOnly: predecessor.isReadOnly };
+      this.finder.generation = predecessor.generation;
+      this.deps.roster.pin(predecessor.cluster);
+    }
+    return this.join((outcome) => {
+      if ("connection" in outcome) {
+        recorder.connection = outcome.connection;
+        this.recorder = recorder;
+        this.record();
+      }
+      done(outcome);
+    });
+  }
+
   /** Checks the timeouts. `elapsedMs` excludes time in which this process was stalled. */
   tick(elapsedMs: number): void {
-    const { requests } = this;
     const { limits } = this.deps;
     this.clockMs += elapsedMs;
     const isAsking = this.unansweredCount > 0 || this.probe !== null;
     this.silentMs = isAsking ? this.silentMs + elapsedMs : 0;
-    const isSettled = this.isDeserted && requests.open.size + requests.heldBytes === 0;
+    const isSettled = this.isDeserted && this.isFlushed;
     if (isSettled || (this.failure !== null && this.connections.size === 0)) this.reset();
     if (this.failure !== null) this.refuse({ refused: this.failure, isTemporary: false });
-    if (this.isResumed && this.joining.size > 0) this.measure();
+    const isSizeDue = this.recorder !== null && this.clockMs - this.measuredMs >= MEASURE_MS;
+    if (this.isResumed && (this.joining.size > 0 || isSizeDue)) this.measure();
     if (this.isIdle) this.reset();
     if (this.isIdle || this.failure !== null) return;
     // Once the link counts as dead, dial the same node too, since only the connection may be lost.
@@ -127,6 +158,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
       if (operation.kind === "write")
         for (const samples of [this.samples, this.orphans]) samples?.forget(operation.write);
       const request = this.requests.add(connection, operation, this.clockMs);
+      if (operation.kind === "write") this.recorder?.sent(request, operation.write);
       if (this.isResumed) this.send(request);
     }
   }
@@ -175,6 +207,11 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   found(link: ExportLink): void {
     this.drop("another node serves the volume");
     this.link = link;
+    if (this.recorder?.predecessor) this.inherit(link, this.recorder, this.recorder.predecessor);
+    else this.verify(link);
+  }
+
+  private verify(link: ExportLink): void {
     const identity = link.lineage?.identity;
     const isSame = identity === undefined || isSameVolume(identity, this.identity ?? identity);
     if (!isSame && this.offer !== null) {
@@ -189,6 +226,10 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     else this.check(link, () => this.retreat("it does not know the volume's new size"));
   }
 
+  advanced(): void {
+    this.record();
+  }
+
   lost(link: ExportLink, why: string): void {
     if (link === this.link) this.drop(why);
   }
@@ -199,7 +240,41 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused);
   }
 
-  private refuse(refusal: ExportRefusal): void {
+  /** Takes over from the process that served the device before, if its evidence holds. */
+  private inherit(link: ExportLink, recorder: EvidenceRecorder, evidence: Evidence): void {
+    const reads = readsFor(evidence);
+    const judge = (newest: Stamp | undefined): void => {
+      const verdict = judgeResume(evidence, this.deps.roster.cluster, link, { reads, newest });
+      if (verdict.kind === "retry") this.retreat(verdict.why);
+      else if (verdict.kind === "refuse") this.giveUp(verdict.why, verdict.hint);
+      else {
+        recorder.predecessor = null;
+        this.identity = link.lineage?.identity;
+        this.flushed = newest?.seq ? newest : evidence.flushed;
+        this.samples.replace(standingSamples(evidence));
+        this.replay(link);
+      }
+    };
+    this.sendOnLink({ kind: "flush", done() {} }, (_, newest) => {
+      const settle = (error: IoError | null): void => {
+        if (error !== null || this.unansweredCount === 0)
+          judge(error === null ? newest : undefined);
+      };
+      for (const read of reads) this.sendOnLink(read, settle);
+      settle(null);
+    });
+  }
+
+  /** Stores the evidence for the successor of a block device. */
+  private record(): void {
+    const { offer, recorder, flushed, identity = null } = this;
+    if (offer === null || recorder === null) return;
+    const [{ cluster }, { generation }] = [this.deps.roster, this.finder];
+    const facts = { ...offer, cluster, identity, generation, flushed, samples: this.samples.all() };
+    recorder.save(facts, this.requests.writes());
+  }
+
+  private refuse(refusal: JoinOutcome): void {
     for (const done of [...this.joining]) if (this.joining.delete(done)) done(refusal);
   }
 
@@ -207,13 +282,15 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   private measure(): void {
     if (this.probe !== null || this.isParting()) return;
     const joining = [...this.joining];
+    this.measuredMs = this.clockMs;
     this.probe = this.finder.measure((offer) => {
       this.probe = null;
+      if (this.recorder?.learnsHold(offer?.lineage ?? null, false)) this.record();
       const hasWriter = this.connections.values().some(({ hasWritten }) => hasWritten);
       const isFreed = this.link?.isReadOnly === true && offer?.isReadOnly === false;
       if ((offer?.sizeBytes ?? 0) > (this.link?.sizeBytes ?? 0)) this.drop("the volume has grown");
       // A detached writer has a stale cache, so a new client must not restore its write access.
-      else if (isFreed && !hasWriter) this.drop("this host may write now");
+      else if (isFreed && !hasWriter && joining.length > 0) this.drop("this host may write now");
       else this.admit(joining);
     });
   }
@@ -266,11 +343,12 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     // A remaining client's writes may precede the orphaned ones, and then all must be resent.
     if (orphans !== null && this.requests.writes().filter(isReplay).every(isOrphan))
       this.forgetAnswered();
-    const compare = ({ block, matches }: BlockSample, what: string): void => {
+    const compare = (sample: BlockSample, what: string): void => {
+      const { block } = sample;
       const range = { first: block, count: 1 };
       const target = new Uint8Array(BLOCK_BYTES);
       const read = { kind: "read", range, target, at: 0, done() {} } as const;
-      judge(read, () => !matches(target), `${what} write at ${block * BLOCK_BYTES}`);
+      judge(read, () => !matchesSample(sample, target), `${what} write at ${block * BLOCK_BYTES}`);
     };
     for (const sample of this.samples.all()) compare(sample, "a flushed");
     for (const sample of orphans?.all() ?? []) compare(sample, "an unflushed");
@@ -303,6 +381,8 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   private resumeIfReplayed(): void {
     if (this.isResumed || this.link === null || this.unansweredCount > 0) return;
     this.isResumed = true;
+    if (this.recorder !== null && this.offer !== null)
+      this.offer = { ...this.offer, sizeBytes: this.link.sizeBytes };
     for (const request of [...this.requests.open.values()]) this.send(request);
     this.admit([...this.joining]);
   }
@@ -344,9 +424,24 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     const isCovered = operation.kind === "write" && id < this.flushedId;
     requests.end(request, isCovered ? null : { epoch: 1, seq: id });
     if (operation.kind === "flush" && !requests.writes().some(isOrphan)) this.orphans = null;
-    if (operation.kind === "write" && !wasAnswered) operation.write.done(null);
+    if (operation.kind === "flush") this.record();
+    if (operation.kind === "write" && !wasAnswered)
+      this.answer(request, operation.write, isCovered);
     else if (operation.kind === "read" || operation.kind === "flush") operation.done(null);
     this.relieve();
+  }
+
+  /** Answers a write, after the evidence for it has been stored. */
+  private answer(request: TrackedRequest, { kind, done }: Write, isCovered: boolean): void {
+    const { recorder } = this;
+    if (recorder?.learnsHold(this.link?.lineage ?? null, true)) this.record();
+    if (recorder === null || isCovered) done(null);
+    // A successor could not read a long trim back, so the stamp of a flush stands for it.
+    else if (kind !== DATA) this.submit(null, { kind: "flush", done });
+    else {
+      recorder.answered(request);
+      done(null);
+    }
   }
 
   /** Handles a failed request. A node that lost acknowledged writes returns EIO, though this gateway still has them. */
@@ -357,6 +452,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
       this.drop("it has answered EIO");
     } else if (!isReplay(request)) {
       this.requests.end(request, null);
+      this.record();
       failOperation(request.operation, error);
       this.relieve();
     } else if (error === "ENOSPC") this.retreat("the volume has no room for the kept writes");
@@ -371,7 +467,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   }
 
   /** Flushes the retained writes. After a failure it waits before retrying, since the volume may be full. */
-  private flush(): void {
+  flush(): void {
     if (this.isFlushing || this.requests.keptBytes === 0 || this.clockMs < this.flushAtMs) return;
     this.isFlushing = true;
     const done = (error: IoError | null): void => {
@@ -424,9 +520,11 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   }
 
   /** Fails all requests. Clients stay connected, since after a reconnect they would not notice the loss. */
-  private giveUp(why: string): void {
-    const { requests } = this;
+  private giveUp(why: string, hint?: string): void {
+    const { requests, recorder } = this;
     this.failure = why;
+    this.recorder = null;
+    recorder?.fail(why);
     this.deps.notify("failed", `${why}; its clients now get EIO`);
     this.unlink(false);
     this.finder.stop();
@@ -436,12 +534,15 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
       failOperation(request.operation, "EIO");
     }
     for (const connection of this.connections) connection.resume();
+    if (recorder?.predecessor) this.refuse({ refused: why, isTemporary: false, hint });
   }
 
   private reset(): void {
     this.unlink(true);
     this.finder.stop();
-    this.samples.clear();
+    this.samples.replace([]);
+    if (this.recorder?.connection) this.recorder.fail("the device was disconnected");
+    this.recorder = null;
     [this.hadWriter, this.isDeserted] = [false, false];
     this.offer = null;
     this.failure = null;

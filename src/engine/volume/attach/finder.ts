@@ -48,6 +48,8 @@ export type Dialer = {
 };
 
 export type FinderHooks = {
+  /** Called before the first link of a new generation is dialled. */
+  advanced(): void;
   found(link: ExportLink): void;
   /** Called when a link that the finder supplied has ended. */
   lost(link: ExportLink, why: string): void;
@@ -58,11 +60,12 @@ export type FinderHooks = {
 type Attempt = { link: ExportLink | null; dueMs: number; end: LinkFailure | null };
 
 export class NodeFinder {
+  /** The generation of the newest links. A successor goes on from its predecessor's. */
+  generation = 0;
   private readonly dialer: Dialer;
   private readonly hooks: FinderHooks;
   /** The attempts of the present search, by node. */
   private readonly attempts = new Map<string, Attempt>();
-  private generation = 0;
   private nowMs = 0;
   private restsUntilMs = 0;
   private avoided: string | null = null;
@@ -91,12 +94,15 @@ export class NodeFinder {
     const node =
       due.find((each) => !this.attempts.has(each) && each !== avoided) ?? this.oldest(due);
     if (node === undefined || nowMs < this.restsUntilMs) return;
-    if (this.attempts.size === 0) this.generation++;
+    if (this.attempts.size === 0) {
+      this.generation++;
+      this.hooks.advanced();
+    }
     this.dial(node);
   }
 
   /** Opens a brief second link to the current node, to learn the volume's size and access. Null on failure. */
-  measure(done: (offer: ExportOffer | null) => void): ExportLink {
+  measure(done: (offer: ExportLink | null) => void): ExportLink {
     const { node, generation } = this.last;
     const link = this.dialer.dial(node, generation, {
       whyRejected: (fingerprint) => this.dialer.roster.whyRejected(node, fingerprint),

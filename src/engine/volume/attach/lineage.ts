@@ -13,6 +13,8 @@ export type Lineage = Pick<VolumeMap, "history"> & {
   readonly identity: string;
   /** Whether this attachment holds the exclusive volume. Nodes of 0.5.0 omit it. */
   readonly isHolder?: boolean;
+  /** Whether the volume admits only one writer. Nodes of 0.7.0 omit it. */
+  readonly isExclusive?: boolean;
 };
 
 /** Builds a volume's identity and epoch history. `history` is the owner's, since this node's map may lag. */
@@ -24,6 +26,7 @@ export const lineageOf = (
   identity: [map.id, map.created, treeOf(map).branch].join("."),
   history,
   isHolder: effectiveHost(map.exclusive, caller) === map.exclusive?.holder,
+  isExclusive: map.exclusive !== undefined,
 });
 
 /** Whether two identity strings name the same volume content, allowing for a flatten that only one reflects. */

@@ -11,7 +11,11 @@ const SAMPLES_MAX = 32;
 /** The most writes that are tried as samples, among those that one flush covers. */
 const TRIED_COUNT_MAX = 8;
 
-export type BlockSample = { readonly block: number; matches(content: Uint8Array): boolean };
+/** The hash of the bytes `[from, to)` of a block. */
+export type BlockSample = Readonly<Record<"block" | "from" | "to" | "hash", number>>;
+
+export const matchesSample = ({ from, to, hash }: BlockSample, content: Uint8Array): boolean =>
+  contentHashOf(content.subarray(from, to)) === hash;
 
 export class BlockSamples {
   /** The samples, oldest first. */
@@ -21,8 +25,8 @@ export class BlockSamples {
     return this.samples;
   }
 
-  clear(): void {
-    this.samples = [];
+  replace(samples: readonly BlockSample[]): void {
+    this.samples = [...samples];
   }
 
   /** Drops the samples in a range that is about to be written. */
@@ -44,9 +48,8 @@ export class BlockSamples {
       if (writes.some(mayChange)) continue;
       const [at, to] = [dataOffset(operation.write, 0), BLOCK_BYTES - (count === 1 ? keepTail : 0)];
       const hash = contentHashOf(body.subarray(at + keepHead, at + to));
-      const matches = (content: Uint8Array): boolean =>
-        contentHashOf(content.subarray(keepHead, to)) === hash;
-      if (this.samples.push({ block, matches }) > SAMPLES_MAX) this.samples.shift();
+      if (this.samples.push({ block, from: keepHead, to, hash }) > SAMPLES_MAX)
+        this.samples.shift();
     }
   }
 }
