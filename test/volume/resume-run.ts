@@ -64,9 +64,11 @@ async function keepCommitting(bench: MountedGuest): Promise<string[]> {
   await guest.until("[ -s /opt/committed ]");
   await sayStartTimes(bench);
   say(`without a fault, commits paused for ${await pauses("true")}`);
+  const stuckCount = async (): Promise<number> =>
+    Number(await guest.run("dmesg | grep -c 'Possible stuck request' || true"));
+  const stuckBefore = await stuckCount();
   const planned = `a planned restart paused commits for ${await pauses(`systemctl restart ${SERVICE}`)}`;
-  say(`${planned}; requests that waited for the kernel's timer:`);
-  say(await guest.run("dmesg | grep -c 'Possible stuck request' || true"));
+  say(`${planned}, and ${(await stuckCount()) - stuckBefore} requests met the kernel's timer`);
   const killed = `a kill paused commits for ${await pauses(KILL)}`;
   say(killed);
   const upgraded = await pauseOf(bench, () =>
@@ -215,7 +217,7 @@ systemctl restart cairn-volume-old; systemctl start /srv/old; grep one /srv/old/
 before=$(systemctl show -P InvocationID /srv/old)
 systemctl kill --kill-whom=main --signal=KILL cairn-volume-old
 until [ "$(systemctl show -P InvocationID /srv/old)" != $before ] && mountpoint -q /srv/old; do sleep 1; done
-grep one /srv/old/file; systemctl disable --now /srv/old; systemctl stop cairn-volume-old`);
+grep one /srv/old/file; systemctl disable --now srv-old.mount; systemctl stop cairn-volume-old`);
   say("the last release's units run this binary, and mount again after a kill");
   const said = await guest.run(`/opt/release volume attach old ${guestNodes(cluster)} &
 until [ -e /dev/cairn/old ]; do sleep 1; done; mount /dev/cairn/old /mnt; sync; kill -KILL $!
