@@ -50,6 +50,8 @@ const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,
   "hash-wasm": /^src\/engine\/(s3\/api|console)\//,
+  jose: /^src\/engine\/s3\/api\/sign-in\//,
+  oauth4webapi: /^src\/engine\/s3\/api\/sign-in\//,
   protobufjs: /^src\/engine\/kv\/etcd\//,
   "protobufjs/ext/protojson.js": /^src\/engine\/kv\/etcd\//,
   "@noble/curves/nist.js": /^src\/engine\/node\/tls\//,

@@ -107,7 +107,12 @@ export const startOptions = [
   text(
     "s3-identities-file",
     "FILE",
-    "users, groups, policies and service accounts that the node creates, in YAML or JSON; once you use it, you cannot downgrade to 0.6.0",
+    "users, groups, policies, service accounts, issuers and roles that the node creates, in YAML or JSON; once you use it, you cannot downgrade to 0.6.0",
+  ),
+  text(
+    "s3-kubernetes-audience",
+    "AUDIENCE",
+    "in a pod: trust the service accounts' tokens for this audience, as the issuer kubernetes; once you use it, you cannot downgrade to 0.7.0",
   ),
   text("config", "FILE", "further settings, as in config.toml"),
 ] as const;
@@ -319,9 +324,13 @@ export async function readS3Presets(
         throw new EngineError("BAD_OPTION", `--s3-identities-file: ${cause.message}`, { cause });
       })
     : variablesOf(options)["CAIRN_S3_IDENTITIES"];
-  if (!text?.trim()) return presets;
+  const audience = options["s3-kubernetes-audience"];
+  if (!text?.trim() && !audience) return presets;
+  const others = { ...presets?.identities };
+  if (audience)
+    others.issuers = { ...others.issuers, kubernetes: { isKubernetes: true, audience } };
   const { parseIdentities } = await import("../../engine/s3/identity/settings.ts");
-  const identities = parseIdentities(text, presets?.key?.accessKey);
+  const identities = parseIdentities(text?.trim() ? text : "{}", presets?.key?.accessKey, others);
   return { key: null, buckets: [], ...presets, identities };
 }
 

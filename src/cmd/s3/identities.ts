@@ -4,42 +4,31 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
 import {
-  accountsEndingWith,
   changeIdentities,
+  deleter,
   IDENTITY_ERRORS as errors,
+  fetchIdentities,
   IDENTITY_HINTS as hints,
   isDisabledBy,
+  mustChange,
+  nameArg,
+  namesIn,
   namesText,
+  policyOption,
   RAISES_FORMAT_6,
+  REPLACES,
   secretFrom,
   secretOptions,
   statusOptions,
 } from "./identity-options.ts";
 import { textOf } from "./settings.ts";
 
-const policyOption = {
-  name: "policy",
-  type: "string",
-  value: "NAME",
-  many: true,
-  description: "a named policy, such as readwrite",
-} as const;
 const groupOption = { ...policyOption, name: "group", description: "a group to be in" } as const;
-const REPLACES = 'The options replace all that it had, and an empty one ("") leaves none.';
-
-const nameArg = (what: string): readonly [{ name: "name"; description: string }] => [
-  { name: "name", description: `the ${what}'s name` },
-];
-const namesIn = (given: readonly string[]): string[] | undefined =>
-  given.length === 0 ? undefined : given.flatMap((each) => each.split(",")).filter(Boolean);
 const stateOf = (isDisabled: boolean): string => (isDisabled ? "disabled" : "active");
-
-const listAll = async (ctx: Pick<Context, "cluster" | "timeoutMs">) =>
-  requestCluster(await resolveCluster(ctx.cluster), "GET /s3/identities", ctx.timeoutMs);
 
 const userCreate = command({
   name: "s3 user create",
@@ -107,11 +96,6 @@ const userSwitch = (verb: "disable" | "enable", summary: string, example: string
       await ctx.answer({ name }, `${verb}d ${name}`);
     },
   });
-
-function mustChange<T extends object>(change: T): T {
-  if (Object.values(change).some((value) => value !== undefined)) return change;
-  throw new EngineError("USAGE", "give an option that says what to change");
-}
 
 const userList = command({
   name: "s3 user list",
@@ -184,7 +168,7 @@ const groupList = command({
   errors,
   examples: ["cairn s3 group list"],
   async run(ctx) {
-    const { groups } = await listAll(ctx);
+    const { groups } = await fetchIdentities(ctx);
     const rows = groups.map(({ name, isDisabled, policies, members }) => [
       ...[quoteIfUnsafe(name), stateOf(isDisabled)],
       ...[policies, members].map(namesText),
@@ -247,7 +231,7 @@ const policyList = command({
   errors,
   examples: ["cairn s3 policy list"],
   async run(ctx) {
-    const policies = (await listAll(ctx)).policies.map(({ text: _, ...policy }) => policy);
+    const policies = (await fetchIdentities(ctx)).policies.map(({ text: _, ...policy }) => policy);
     const rows = policies.map(({ name, isBuiltIn, users, groups }) => [
       ...[quoteIfUnsafe(name), isBuiltIn ? "built-in" : "stored"],
       ...[users, groups].map(namesText),
@@ -264,37 +248,13 @@ const policyShow = command({
   errors,
   examples: ["cairn s3 policy show readonly"],
   async run(ctx) {
-    const found = (await listAll(ctx)).policies.find(({ name }) => name === ctx.args.name);
+    const found = (await fetchIdentities(ctx)).policies.find(({ name }) => name === ctx.args.name);
     if (found === undefined)
       throw new EngineError("NOT_FOUND", `there is no policy ${JSON.stringify(ctx.args.name)}`);
     const policy = JSON.parse(found.text);
     await ctx.answer(policy, JSON.stringify(policy, null, 2));
   },
 });
-
-const deleter = (
-  what: "user" | "group" | "policy",
-  section: "users" | "groups" | "policies",
-  example: string,
-  condition: string,
-): CommandSpec =>
-  command({
-    name: `s3 ${what} delete`,
-    summary: `Delete a ${what} ${condition}`,
-    args: nameArg(what),
-    options: [],
-    errors: [...errors, "NEEDS_ANSWER"],
-    hints,
-    examples: [example],
-    async run(ctx) {
-      const [{ name }, shown] = [ctx.args, quoteIfUnsafe(ctx.args.name)];
-      const ending = what === "user" ? await accountsEndingWith(ctx, name) : "";
-      if (!(await ctx.confirm(`Delete the ${what} ${shown}.${ending} This cannot be undone.`)))
-        return;
-      await changeIdentities(ctx, { [section]: { [name]: null } }, "present");
-      await ctx.answer({ name }, `deleted ${shown}`);
-    },
-  });
 
 export const identityCommands: readonly CommandSpec[] = [
   userCreate,

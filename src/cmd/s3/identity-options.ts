@@ -1,18 +1,19 @@
 /**
- * The options and the request that the commands for access keys, users, groups and policies share.
+ * What the commands for access keys, users, groups, policies, issuers and roles share.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { readText, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import type { Declaration, DeclarationMode } from "../../engine/s3/identity/declaration.ts";
-import type { Context } from "../cli/spec.ts";
+import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
 
 const SECRET_FILE_LIMIT: SizeLimit = { of: "a secret", bytesMax: 1_024 };
 const NAMED_COUNT_MAX = 50;
 
 export const RAISES_FORMAT_6 = "After the first use, you cannot downgrade to 0.6.0.";
+export const RAISES_FORMAT_7 = "After the first use, you cannot downgrade to 0.7.0.";
 export const IDENTITY_ERRORS = [
   "NOT_READY",
   "UNAVAILABLE",
@@ -105,3 +106,51 @@ export async function accountsEndingWith(
   const names = accounts.map(({ accessKey }) => accessKey);
   return endingWith("service accounts", names);
 }
+
+export const policyOption = {
+  name: "policy",
+  type: "string",
+  value: "NAME",
+  many: true,
+  description: "a named policy, such as readwrite",
+} as const;
+
+export const REPLACES = 'The options replace all that it had, and an empty one ("") leaves none.';
+
+export const nameArg = (what: string): readonly [{ name: "name"; description: string }] => [
+  { name: "name", description: `the ${what}'s name` },
+];
+export const namesIn = (given: readonly string[]): string[] | undefined =>
+  given.length === 0 ? undefined : given.flatMap((each) => each.split(",")).filter(Boolean);
+
+export const fetchIdentities = async (ctx: Pick<Context, "cluster" | "timeoutMs">) =>
+  requestCluster(await resolveCluster(ctx.cluster), "GET /s3/identities", ctx.timeoutMs);
+
+export function mustChange<T extends object>(change: T): T {
+  if (Object.values(change).some((value) => value !== undefined)) return change;
+  throw new EngineError("USAGE", "give an option that says what to change");
+}
+
+export const deleter = (
+  what: "user" | "group" | "policy" | "role",
+  section: "users" | "groups" | "policies" | "roles",
+  example: string,
+  condition: string,
+): CommandSpec =>
+  command({
+    name: `s3 ${what} delete`,
+    summary: `Delete a ${what} ${condition}`,
+    args: nameArg(what),
+    options: [],
+    errors: [...IDENTITY_ERRORS, "NEEDS_ANSWER"],
+    hints: IDENTITY_HINTS,
+    examples: [example],
+    async run(ctx) {
+      const [{ name }, shown] = [ctx.args, quoteIfUnsafe(ctx.args.name)];
+      const ending = what === "user" ? await accountsEndingWith(ctx, name) : "";
+      if (!(await ctx.confirm(`Delete the ${what} ${shown}.${ending} This cannot be undone.`)))
+        return;
+      await changeIdentities(ctx, { [section]: { [name]: null } }, "present");
+      await ctx.answer({ name }, `deleted ${shown}`);
+    },
+  });

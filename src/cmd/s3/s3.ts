@@ -9,6 +9,7 @@ import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
 import { identityCommands } from "./identities.ts";
 import { s3Import } from "./import.ts";
+import { issuerCommands } from "./issuers.ts";
 import { keyCreate, keyList, keyRevoke, keyUpdate } from "./keys.ts";
 import {
   bucketCreate,
@@ -20,6 +21,7 @@ import {
   s3Rm,
 } from "./objects.ts";
 import { s3Gc, s3Scrub, s3Status } from "./operate.ts";
+import { roleCommands } from "./roles.ts";
 import { bucketCors, bucketLifecycle, bucketPolicy, bucketVersioning } from "./settings.ts";
 import { bucketShare } from "./share.ts";
 import { bucketExpire, bucketPrivate, bucketPublic } from "./simple-rules.ts";
@@ -60,6 +62,8 @@ export const s3Commands: readonly CommandSpec[] = [
   keyUpdate,
   keyRevoke,
   ...identityCommands,
+  ...issuerCommands,
+  ...roleCommands,
   s3Status,
   s3Gc,
   s3Scrub,

@@ -325,6 +325,15 @@ export const ROUTES = {
     answer: {
       groups: list({ name: text, isDisabled: flag, policies: texts, members: texts }),
       policies: list({ name: text, isBuiltIn: flag, text, users: texts, groups: texts }),
+      issuers: optional(
+        list({ name: text, url: orNull(text), audience: text, policyClaim: orNull(text) }),
+      ),
+      roles: optional(
+        list({
+          ...{ name: text, issuer: text, isForEveryone: flag },
+          ...{ policies: texts, subjects: texts, groups: texts },
+        }),
+      ),
     },
     answerBytesMax: 64 * MIB,
   },
@@ -335,6 +344,16 @@ export const ROUTES = {
       expects: optional(oneOf("absent", "present", "add", "remove")),
     },
     answer: { secrets: byName(text) },
+  },
+  "POST /s3/check-issuer": {
+    ...S3_POST,
+    body: { name: text },
+    answer: { iss: orNull(text), problem: orNull(text) },
+  },
+  "POST /s3/revoke-subject": {
+    ...S3_POST,
+    body: { issuer: text, subject: text },
+    answer: { issuer: text, subject: text },
   },
   "POST /s3/update-key": {
     ...S3_POST,

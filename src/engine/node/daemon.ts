@@ -205,6 +205,7 @@ class NodeDaemon implements Daemon, AdminParts {
       log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
       logLine: options.logLine,
+      warn: (text, fields) => this.events.warn(text, fields),
       halt: (error) => this.lifecycle.stopWith(error),
     });
   }

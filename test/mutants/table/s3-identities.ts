@@ -37,7 +37,7 @@ export const identityMutants: readonly Mutant[] = [
     'identityKeys.group("")',
   ]),
   rights("grants-cached-for-good", "follows the grants", [
-    "new Set([«derivation.parent», own",
+    "owners: [«derivation.parent»]",
     "accessKey",
   ]),
   rights("inline-ignored", NO_MORE, ["if («inline !== null» && this.effectOf", "false"]),

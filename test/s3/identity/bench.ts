@@ -26,6 +26,7 @@ export class Bench {
   /** How far the voters' time is ahead of this node's. */
   aheadMs = 0;
   minio: object | undefined;
+  signIn: object | undefined;
   /** Runs before each commit, as another node's change might. */
   beforeCommit = (): void => {};
   readonly table = {
@@ -90,9 +91,10 @@ export class Bench {
     this.master.run({ kind: "configure", ...inBucket, name: "policy", json });
   }
 
-  async answer({ method, path, headers, body, host = "localhost" }) {
+  async answer({ method, path, headers, body, host = "localhost", isFromConsole = undefined }) {
     const gateway = new S3Gateway({
       ...{ name: "a", reads: "linearizable", domain: null, signatureV2: true, minio: this.minio },
+      signIn: this.signIn,
       health: () => ({ ready: true }),
       table: () => this.table,
       keyring: () => this.keyring,
@@ -104,7 +106,7 @@ export class Bench {
     });
     const pieces = body.length > 0 ? [Buffer.from(body)] : [];
     const answer = await gateway.answer({
-      ...{ method, target: path, address: "127.0.0.1", isSecure: false, lane: null },
+      ...{ method, target: path, address: "127.0.0.1", isSecure: false, lane: null, isFromConsole },
       headers: new Map(Object.entries({ host, "content-length": String(body.length), ...headers })),
       isGone: () => false,
       read: async () => pieces.pop() ?? null,

@@ -25,7 +25,7 @@ test("a policy with anything that cannot be enforced is refused whole, by name",
     [statement("Deny", "s3:GetObjekt"), "s3:GetObjekt"],
     [statement("Deny", "admin:CreateUsr"), "admin:CreateUsr"],
     // biome-ignore lint/suspicious/noTemplateCurlyInString: a policy's variable
-    [statement("Deny", "s3:*", "docs/${jwt:sub}/*"), "jwt:sub"],
+    [statement("Deny", "s3:*", "docs/${jwt:subb}/*"), "jwt:subb"],
     [{ ...all, Condition: { StringEquals: { "ldap:user": "x" } } }, "ldap:user"],
     [{ ...all, Condition: { BinaryEquals: { "s3:prefix": "x" } } }, "BinaryEquals"],
     [{ ...all, NotPrincipal: "*" }, "NotPrincipal"],

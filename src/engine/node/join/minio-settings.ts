@@ -18,6 +18,7 @@ import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os
 import { KEY_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { anyAddress, NODE_PORT_NAMES, parseListenHost, portOf } from "./listen.ts";
 import { chosenDir } from "./minio-drive.ts";
+import { OFF, ON, OPENID_VARIABLES, openIdFromVariables } from "./minio-openid.ts";
 import { minioDataWarning } from "./start.ts";
 
 type Variables = Readonly<Record<string, string | undefined>>;
@@ -36,12 +37,13 @@ type TlsOptions = { readonly [name in "tls" | "tls-names"]?: string | undefined 
 const S3_PORT = 9_000;
 const KNOWN =
   /^MINIO_((ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|SECRET_KEY)(_FILE)?|(CONSOLE_)?ADDRESS|(API|CONSOLE)_PORT_NUMBER|SITE_REGION|REGION(_NAME)?|DOMAIN|BROWSER|DEFAULT_BUCKETS|API_CORS_ALLOW_ORIGIN|SCHEME|ARGS|VOLUMES|ENDPOINTS)$/;
-const ON = /^(1|t|true|on|enabled)$/i;
-const OFF = /^(0|f|false|off|no|disabled)$/i;
 /** MinIO's security settings: a pattern for `NAME=VALUE`, and a description of the feature that it requests. */
 const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
   [/^MINIO_(KMS|SSE)_/, "encryption with a key that is kept elsewhere"],
-  [/^MINIO_(IDENTITY|POLICY_(PLUGIN|OPA)|IAM_(OPA|JWKS))_/, "access control by another service"],
+  [
+    /^MINIO_(IDENTITY(?!_OPENID_)|POLICY_(PLUGIN|OPA)|IAM_(OPA|JWKS))_/,
+    "access control by another service",
+  ],
   [/^MINIO_AUDIT_/, "an audit log in another service"],
   [/^MINIO_WORM=/, "a lock on every object"],
   [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9]|VOLUMES=.*(\.\.\.|\S \S))/, "several drives"],
@@ -82,7 +84,9 @@ export async function translateMinio(
   for (const name of names) mustAskNoProtection(name, env[name] ?? "");
   if (!env["CAIRN_TLS_CERT"] && options.tls !== "auto") rejectMinioTls(options["certs-dir"], env);
   webhooksFromVariables(env); // the node reads them itself, but only after it has prepared its directory
-  const ignored = names.filter((name) => !KNOWN.test(name) && !WEBHOOK_VARIABLES.test(name)).sort();
+  const understood = [KNOWN, WEBHOOK_VARIABLES, OPENID_VARIABLES];
+  const ignored = names.filter((name) => !understood.some((each) => each.test(name))).sort();
+  const identities = openIdFromVariables(env);
   if (env["CAIRN_S3_ACCESS_KEY"]) ignored.push("CAIRN_S3_ACCESS_KEY");
   const isDomainUrl = /^https?:\/\//i.test(env["MINIO_DOMAIN"] ?? "");
   if (isDomainUrl) warnings.push("MINIO_DOMAIN is a URL instead of a domain, and has no effect");
@@ -108,7 +112,7 @@ export async function translateMinio(
   return {
     words,
     hasNoConsole: OFF.test(checked("MINIO_BROWSER", "on or off", ON, OFF) ?? "on"),
-    presets: { key: await rootUserOf(env), buckets, server: { folders } },
+    presets: { key: await rootUserOf(env), buckets, identities, server: { folders } },
     mode: {
       region: region ?? REGION,
       origins: (origins ?? "*").toLowerCase().split(/\s*,\s*/),

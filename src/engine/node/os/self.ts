@@ -43,7 +43,7 @@ export const helperEnvironment = (heapHintBytes = HEAP_HINT_BYTES): Environment 
 
 /** The variables of `node run` that describe one node. */
 const NODE_VARIABLE =
-  /^CAIRN_(SINGLE|NAME|PEERS|LISTEN|CONSOLE|ZONE|DATA_DIRS|CONFIG|NO_VOTE|TLS_\w+|S3_BUCKETS|S3_IDENTITIES(_FILE)?|S3_\w+_KEY(_FILE)?|(SECRET|(ADMIN|READ|LOG)_TOKEN)(_FILE)?)$/;
+  /^CAIRN_(SINGLE|NAME|PEERS|LISTEN|CONSOLE|ZONE|DATA_DIRS|CONFIG|NO_VOTE|TLS_\w+|S3_BUCKETS|S3_KUBERNETES_AUDIENCE|S3_IDENTITIES(_FILE)?|S3_\w+_KEY(_FILE)?|(SECRET|(ADMIN|READ|LOG)_TOKEN)(_FILE)?)$/;
 
 /** The environment for the nodes of a local cluster, which take their settings from their directories. */
 export const daemonEnvironment = (): Environment =>

@@ -24,6 +24,7 @@ import { readRawSpans } from "../../s3/api/data/jobs.ts";
 import { divideTransitBudget } from "../../s3/api/data/transit.ts";
 import { type GatewayOptions, S3Gateway } from "../../s3/api/gateway.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
+import { SignIn, type SignInDeps } from "../../s3/api/sign-in/sign-in.ts";
 import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import { HANDOFF_CHUNK_ID, type MainChunkCalls } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
@@ -53,6 +54,7 @@ import { NodeS3Deps } from "./deps.ts";
 import { S3Lanes } from "./lanes.ts";
 import { answerAuditRequest, isAuditRequest } from "./log-requests.ts";
 import type { PresetApplier } from "./presets.ts";
+import { REAL_PROVIDER_DEPS } from "./providers.ts";
 import { ClusterSecret } from "./secret.ts";
 import { openWebhooks } from "./webhooks.ts";
 
@@ -76,6 +78,7 @@ export type S3Hooks = {
   log(): LogPort | null;
   mark: Host["mark"];
   logLine(text: string): void;
+  readonly warn: SignInDeps["warn"];
   halt(error: EngineError): void;
 };
 
@@ -85,6 +88,7 @@ export class S3Host {
   private readonly hooks: S3Hooks;
   private readonly gateway: S3Gateway;
   readonly admin: S3Admin;
+  readonly signIn: SignIn;
   private readonly backlog: Backlog;
   private readonly webhooks: NodeS3Deps["webhooks"];
   private lanes: S3Lanes | null = null;
@@ -103,8 +107,10 @@ export class S3Host {
     this.backlog = new Backlog(newSharedBacklog(backlogBytes), hooks.mark);
     this.webhooks = openWebhooks([...node.webhooks, ...webhooksFromVariables(process.env)]);
     this.secret = new ClusterSecret(node, random, (text) => hooks.logLine(text));
+    this.signIn = new SignIn({ ...REAL_PROVIDER_DEPS, warn: hooks.warn });
     this.gateway = new S3Gateway({
       ...node.s3,
+      signIn: this.signIn,
       minio: hooks.minio,
       name: `${node.self.name}-${Date.now().toString(36)}`,
       health: () => hooks.health(),

@@ -3,13 +3,15 @@
  * (docs/reference/settings.md). They stay effective, since clients may still use them, so each start
  * and `doctor` report them.
  */
+import { fromUtf8 } from "../../base/bytes.ts";
 import { shellQuote } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
 import { ALL_RIGHTS, PRESET_KEY_NAME } from "../api/auth/keys.ts";
 import { findBucket } from "../api/call.ts";
 import { type S3Deps, scanPages } from "../chunks/deps.ts";
+import { issuerKeys, issuerRow, roleRow } from "../metadata/issuers.ts";
 import type { S3Rows } from "../metadata/rows.ts";
-import { keyParts, keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
+import { keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
 import { ACCESS_TRAITS, type Presets, traitSetting } from "./presets.ts";
 
 /** The Compose file of 0.5.0 made this key with a published secret. */
@@ -45,6 +47,8 @@ export function* findStalePresets(
   if (key !== null) named.add(`key ${key.accessKey}`);
   for (const name of Object.keys({ ...identities?.users, ...identities?.serviceAccounts }))
     named.add(`key ${name}`);
+  for (const what of ["issuer", "role"] as const)
+    for (const name of Object.keys(identities?.[`${what}s`] ?? {})) named.add(`${what} ${name}`);
   const current = key && deps.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
   const leftovers: StalePreset[] = [];
   const scan = (
@@ -52,15 +56,32 @@ export function* findStalePresets(
     find: (name: string, value: Uint8Array) => StalePreset[],
   ): Task =>
     scanPages(deps, prefix, function* (page) {
-      for (const found of page.flatMap((row) => find(keyParts.name(row.key), row.value)))
+      const nameOf = (key: Uint8Array): string => fromUtf8(key.subarray(prefix.length));
+      for (const found of page.flatMap((row) => find(nameOf(row.key), row.value)))
         if (!named.has(found.id) && leftovers.length < LEFTOVERS_MAX) leftovers.push(found);
     });
   yield* scan(prefixes.accessKey, (name, value) =>
     keyFromSettings(name, value, key === null ? null : (current?.createdMs ?? 0)),
   );
   yield* scan(prefixes.preset, (name, value) => deps.read((rows) => openingsOf(rows, name, value)));
+  for (const [what, codec] of [
+    ["issuer", issuerRow],
+    ["role", roleRow],
+  ] as const)
+    yield* scan(issuerKeys[what](""), (name, value) =>
+      codec.decode(value).isFromSettings ? [signInFromSettings(what, name)] : [],
+    );
   return { leftovers, named: [...named] };
 }
+
+const signInFromSettings = (what: "issuer" | "role", name: string): StalePreset => ({
+  id: `${what} ${name}`,
+  problem: `the ${what} ${name} is from earlier settings, and still lets its subjects sign in`,
+  fix:
+    what === "role"
+      ? `run \`cairn s3 role delete ${name}\`, or name it in the settings again`
+      : `run \`cairn s3 issuer delete ${name}\`, or name it in the settings again`,
+});
 
 /**
  * Reports a key that came from settings. 0.5.0 did not name such keys, so they are recognised by a

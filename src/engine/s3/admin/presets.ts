@@ -21,7 +21,7 @@ import { auditOf } from "../audit/trail.ts";
 import { readBarrier } from "../chunks/deps.ts";
 import type { Declaration } from "../identity/declaration.ts";
 import { editIdentities } from "../identity/edit.ts";
-import { applySettings } from "../identity/settings.ts";
+import { applySettings, deleteDropped } from "../identity/settings.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { finalizedS3Format, PRESET_FORMAT, s3FormatOf } from "../metadata/format.ts";
 import type { S3Rows } from "../metadata/rows.ts";
@@ -95,10 +95,12 @@ export function* applyPresets(
     yield* nameKey(admin, key.accessKey);
   }
   for (const bucket of buckets) yield* applyBucket(admin, bucket, notify);
-  if (identities === undefined) return [];
-  const { conflicts, changed } = yield* editIdentities(editorOf(admin), "", (directory) =>
-    applySettings(directory, identities),
-  );
+  if (identities === undefined && server === undefined) return [];
+  const { conflicts, changed } = yield* editIdentities(editorOf(admin), "", (directory) => {
+    // As in MinIO, a provider ends with its variables.
+    if (server !== undefined) deleteDropped(directory, identities ?? {});
+    return applySettings(directory, identities ?? {});
+  });
   for (const accessKey of changed)
     notify("warn", "access key was changed to what the settings say", { accessKey });
   return conflicts;

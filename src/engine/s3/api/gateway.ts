@@ -19,7 +19,7 @@ import { Permissions } from "./access/permissions.ts";
 import { AUTH_PARAMETERS, parseSignature, type SignatureClaim } from "./auth/auth.ts";
 import { authenticate, canExpire, refuseExpiredKey } from "./auth/caller.ts";
 import type { Keyring } from "./auth/keys.ts";
-import { assumeRole, isStsCall, stsErrorResponse } from "./auth/sts.ts";
+import { answerSts, isStsCall, stsErrorResponse } from "./auth/sts.ts";
 import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
 import { corsHeaders } from "./buckets/cors.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
@@ -40,6 +40,7 @@ import {
   type S3Response,
 } from "./request.ts";
 import { routeOf, type S3Route } from "./routes.ts";
+import type { SignIn } from "./sign-in/sign-in.ts";
 import { refuseUnsupported } from "./unsupported.ts";
 
 export type GatewayOptions = {
@@ -57,6 +58,7 @@ export type GatewayOptions = {
   table(): S3Node | null;
   lanes(): S3Services["lanes"];
   readonly large: S3Services["large"];
+  readonly signIn: SignIn;
   logRoles(): LogRoles;
   /** Returns the keyring, or null if this node lacks the cluster's current secret. */
   keyring(): Keyring | null;
@@ -110,7 +112,8 @@ export class S3Gateway {
         operation = "AssumeRole";
         refusal = stsErrorResponse;
         const services = this.openServices() ?? (await this.afterElection());
-        response = await assumeRole(new S3Call(services, request, target), target, id);
+        const stsCall = Object.assign(new S3Call(services, request, target), { id });
+        response = await answerSts(stsCall, target, this.options.signIn);
       } else {
         const services = this.openServices() ?? (await this.afterElection());
         call = new S3Call(services, request, target);

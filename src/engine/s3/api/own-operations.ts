@@ -1,10 +1,13 @@
 /**
  * Cairn's own S3 operations that report an access key's rights and a bucket's usage.
  */
+
 import { toPromise } from "../../host/task.ts";
 import { readUsage, type UsagePage } from "../admin/usage.ts";
 import { keyRow, rowKeys } from "../metadata/schema.ts";
+import { NO_MATCH, plainTextOf } from "./access/patterns.ts";
 import { Permissions } from "./access/permissions.ts";
+import type { KeyIdentity } from "./auth/keys.ts";
 import type { S3Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import type { S3Response } from "./request.ts";
@@ -18,14 +21,27 @@ export const jsonResponse = (value: object): S3Response => ({
   body: JSON.stringify(value),
 });
 
+/** The folders in which a key's own policies let it read or write objects. They only guide navigation. */
+function foldersOf({ allows }: KeyIdentity): { bucket: string; prefix: string }[] {
+  const patterns = allows
+    .filter(({ actions }) => actions.has("GetObject") || actions.has("PutObject"))
+    .flatMap(({ paths = [] }) => paths.filter((path) => !path.includes(NO_MATCH)));
+  const folders = patterns.map((pattern) => /^[^*?]*\//.exec(pattern)?.[0] ?? "");
+  return [...new Set(folders.filter(Boolean).map(plainTextOf))].map((folder) => {
+    const at = folder.indexOf("/");
+    return { bucket: folder.slice(0, at), prefix: folder.slice(at + 1) };
+  });
+}
+
 export function getGrants(call: S3Call): S3Response {
   const { grants, identity } = call.caller.key ?? {};
   if (identity === undefined) return jsonResponse({ grants });
-  const { kind, holder } = identity;
+  const { kind, holder, webPolicies = [] } = identity;
   const row = call.read((rows) => rows.get(rowKeys.accessKey(holder), keyRow));
-  const { policies = [], groups = [] } = row?.identity ?? {};
+  const { policies = webPolicies, groups = [] } = row?.identity ?? {};
   const parent = kind === "user" ? null : holder;
-  return jsonResponse({ grants, identity: { parent, policies, groups } });
+  const folders = foldersOf(identity);
+  return jsonResponse({ grants, identity: { parent, policies, groups }, folders });
 }
 
 export async function getUsage(call: S3Call): Promise<S3Response> {

@@ -15,6 +15,7 @@ import {
 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import {
+  author,
   bucketName,
   OBJECT_KEY_BYTES_MAX,
   objectKey,
@@ -67,7 +68,7 @@ export const changeRow = record("change", {
   /** The stamp of the command that made the change. */
   stamp: u53,
   timeMs: u53,
-  by: text(128),
+  by: author,
   ...relayed,
 });
 export type Change = ReturnType<typeof changeRow.decode>;

@@ -1,7 +1,8 @@
 /**
- * A document that says what some policies, groups, users and service accounts are to be
+ * A document that says what some policies, groups, users, service accounts, issuers and roles are to be
  * (docs/reference/identities.md). A node's settings have one, and `cairn s3` sends one for each change.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { BUILT_IN_POLICIES } from "../api/access/named-policy.ts";
 import { KEY_RANDOM_BYTES, makeCredentials } from "../api/auth/keys.ts";
@@ -12,6 +13,15 @@ import {
   IdentityError,
   type UserChange,
 } from "./directory.ts";
+import {
+  deleteIssuer,
+  type IssuerChange,
+  issuerNamed,
+  type RoleChange,
+  roleNamed,
+  setIssuer,
+  setRole,
+} from "./issuers.ts";
 
 /** Entries by name. Null deletes one. */
 type Section<T> = Readonly<Record<string, T | null>>;
@@ -27,6 +37,8 @@ export type Declaration = {
   readonly groups?: Section<GroupChange>;
   readonly users?: Section<UserChange>;
   readonly serviceAccounts?: Section<Account>;
+  readonly issuers?: Section<IssuerChange>;
+  readonly roles?: Section<RoleChange>;
 };
 /**
  * Whether the entries must be new or must exist. With `add` and `remove` they must exist, and their
@@ -39,6 +51,8 @@ const isObject = (value: unknown): value is Record<string, unknown> =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 const isText = (value: unknown): value is string => typeof value === "string";
 const TEXT: FieldType = ["a string", isText];
+const TEXT_OR_NULL: FieldType = ["a string or null", (value) => value === null || isText(value)];
+const NUMBER: FieldType = ["a number", (value) => typeof value === "number"];
 const FLAG: FieldType = ["true or false", (value) => typeof value === "boolean"];
 const NAMES: FieldType = [
   "a list of names",
@@ -64,6 +78,13 @@ const SECTIONS: Readonly<Record<keyof Declaration, Readonly<Record<string, Field
   groups: GROUP,
   users: { ...KEY, ...GROUP, groups: NAMES },
   serviceAccounts: { ...KEY, parent: TEXT, policy: POLICY, expires: TIME, description: TEXT },
+  issuers: {
+    ...{ url: TEXT, isKubernetes: FLAG, keysUrl: TEXT_OR_NULL, authority: TEXT_OR_NULL },
+    ...{ audience: TEXT, acceptsAzp: FLAG, policyClaim: TEXT_OR_NULL, usesUserinfo: FLAG },
+    ...{ clientSecret: TEXT_OR_NULL, bearerToken: TEXT_OR_NULL, sessionSecondsMax: NUMBER },
+    ...{ label: TEXT, isHidden: FLAG, scopes: NAMES },
+  },
+  roles: { issuer: TEXT, policies: NAMES, subjects: NAMES, groups: NAMES, isForEveryone: FLAG },
 };
 
 /** The fields of an object. An unknown one is refused, since it may be a restriction that is misspelt. */
@@ -103,9 +124,11 @@ const policyTextOf = (policy: PolicyDocument): string =>
 /** Applies a declaration. Returns the secrets that it has generated for new keys that lack one. */
 export function applyDeclaration(
   directory: Directory,
-  { policies = {}, groups = {}, users = {}, serviceAccounts = {} }: Declaration,
+  declaration: Declaration,
   mode: DeclarationMode,
 ): Record<string, string> {
+  const { policies = {}, groups = {}, users = {}, serviceAccounts = {} } = declaration;
+  const { issuers = {}, roles = {} } = declaration;
   const secrets: [string, string][] = [];
   function each<T>(
     section: Section<T>,
@@ -174,6 +197,20 @@ export function applyDeclaration(
         expiresMs: isText(expires) ? Date.parse(expires) : expires,
       }),
   );
+  const oldIssuers = each(
+    issuers,
+    (name) => directory.issuers.get(name),
+    (name) => issuerNamed(directory, name),
+    (name, issuer) => setIssuer(directory, name, issuer),
+  );
+  const oldRoles = each(
+    roles,
+    (name) => directory.roles.get(name),
+    (name) => roleNamed(directory, name),
+    (name, role) => setRole(directory, name, role),
+  );
+  for (const name of oldRoles) directory.roles.set(name, null);
+  for (const name of oldIssuers) deleteIssuer(directory, name);
   for (const name of [...oldAccounts, ...oldUsers]) directory.deleteKey(name);
   for (const name of oldGroups) directory.deleteGroup(name);
   for (const name of oldPolicies) directory.deletePolicy(name);

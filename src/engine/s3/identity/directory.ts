@@ -3,12 +3,14 @@
  * (docs/design/identities.md). `cairn s3`, a node's settings and MinIO's admin API all go through
  * here. It works on a copy in memory, which `edit.ts` reads and commits.
  */
+
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { BUILT_IN_POLICIES, compactPolicy } from "../api/access/named-policy.ts";
+import { BUILT_IN_POLICIES, compactPolicy, formatOfPolicy } from "../api/access/named-policy.ts";
 import { Keyring } from "../api/auth/keys.ts";
 import type { Random } from "../api/data/cipher.ts";
 import { S3Error } from "../api/errors.ts";
+import { USERS_FORMAT } from "../metadata/format.ts";
 import {
   type GroupRow,
   groupRow,
@@ -17,6 +19,7 @@ import {
   isParentGone,
   policyRow,
 } from "../metadata/identities.ts";
+import { issuerKeys, issuerRow, revocationRow, roleRow } from "../metadata/issuers.ts";
 import { NO_VALUE } from "../metadata/rows.ts";
 import {
   ATTACHED_COUNT_MAX,
@@ -63,7 +66,7 @@ export class IdentityError extends EngineError {
 
 export type IdentityRow = KeyRow & { readonly identity: Identity };
 /** In each change, a field that is undefined stays as it is. */
-type Change<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | undefined };
+export type Change<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | undefined };
 export type GroupChange = Change<{ policies: readonly string[]; isDisabled: boolean }>;
 export type UserChange = GroupChange &
   Change<{ secret: string; groups: readonly string[]; name: string }>;
@@ -91,7 +94,7 @@ function checkName(what: string, name: string): void {
     throw usage(`the name of a ${what} is one line of at most 128 bytes, without a comma`);
 }
 
-function checkCount(what: string, count: number, countMax: number): void {
+export function checkCount(what: string, count: number, countMax: number): void {
   if (count > countMax) throw usage(`there can be at most ${countMax} ${what}`);
 }
 
@@ -108,6 +111,11 @@ export class Directory {
   readonly keys = new RowMap(rowKeys.accessKey, keyRow);
   readonly groups = new RowMap(identityKeys.group, groupRow);
   readonly policies = new RowMap(identityKeys.policy, policyRow);
+  readonly issuers = new RowMap(issuerKeys.issuer, issuerRow);
+  readonly roles = new RowMap(issuerKeys.role, roleRow);
+  readonly revocations = new RowMap(issuerKeys.revocation, revocationRow);
+  /** The metadata format that the changes need. */
+  format = USERS_FORMAT;
   /** For each name that a bucket's policy allows something, one such bucket. It is read only if a key was deleted. */
   readonly allowedIn = new Map<string, string>();
   readonly revision: number;
@@ -124,8 +132,12 @@ export class Directory {
     this.random = random;
   }
 
+  get tables(): Pick<RowMap<unknown>, "prefix" | "load" | "writes">[] {
+    return [this.keys, this.groups, this.policies, this.issuers, this.roles, this.revocations];
+  }
+
   writes(): IdentityWrite[] {
-    return [this.keys, this.groups, this.policies].flatMap((each) => each.writes());
+    return this.tables.flatMap((each) => each.writes());
   }
 
   /** The user or service account of that name, or null. A service account ends with its parent. */
@@ -209,6 +221,7 @@ export class Directory {
     if (old?.text === text) return;
     const createdMs = old?.createdMs ?? this.nowMs;
     if (old === null) checkCount("named policies", this.policies.size + 1, POLICY_COUNT_MAX);
+    this.format = Math.max(this.format, formatOfPolicy(text));
     this.policies.set(name, { text, createdMs, updatedMs: this.nowMs });
   }
 
@@ -217,7 +230,8 @@ export class Directory {
     this.policyText(name);
     if (this.policies.get(name) === null) throw usage(`the policy ${name} is built in`);
     const { users = [], groups = [] } = this.attachments().get(name) ?? {};
-    const [holder] = [...users, ...groups];
+    const roles = this.roles.entries().filter(([, role]) => role.policies.includes(name));
+    const [holder] = [...users, ...groups, ...roles.map(([role]) => `the role ${role}`)];
     if (holder !== undefined)
       throw new IdentityError("policy in use", `${holder} still has the policy ${name}`);
     this.policies.set(name, null);
@@ -267,6 +281,7 @@ export class Directory {
     if (expiresMs !== null && !(Number.isSafeInteger(expiresMs) && expiresMs >= 0))
       throw usage("the expiry is not a time");
     const inlinePolicy = policy === null ? null : checkedPolicy(policy, INLINE_POLICY_BYTES_MAX);
+    if (inlinePolicy !== null) this.format = Math.max(this.format, formatOfPolicy(inlinePolicy));
     this.setKey(name, change, { ...old, inlinePolicy, expiresMs, description });
   }
 

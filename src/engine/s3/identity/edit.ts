@@ -12,7 +12,6 @@ import type { Random } from "../api/data/cipher.ts";
 import { presentMsIfKnown } from "../chunks/clock.ts";
 import { readBarrier, scanPages } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
-import { USERS_FORMAT } from "../metadata/format.ts";
 import { IDENTITY_WRITES_MAX, identityRevisionOf } from "../metadata/identities.ts";
 import { bucketRow, keyParts, prefixes } from "../metadata/schema.ts";
 import { Directory } from "./directory.ts";
@@ -33,7 +32,7 @@ export function* readDirectory({ table, keyring, random }: IdentityEditor): Task
   yield* readBarrier(deps);
   const nowMs = Math.floor(deps.timeMs());
   const directory = new Directory(deps.read(identityRevisionOf), nowMs, keyring, random);
-  for (const rows of [directory.keys, directory.groups, directory.policies]) {
+  for (const rows of directory.tables) {
     // biome-ignore lint/correctness/useYield: a page needs no waiting
     yield* scanPages(deps, rows.prefix, function* (page) {
       for (const row of page) rows.load(row);
@@ -66,7 +65,7 @@ export function* editIdentities<T>(
     const writes = directory.writes();
     if (writes.length > IDENTITY_WRITES_MAX)
       throw new EngineError("USAGE", `one request can make at most ${IDENTITY_WRITES_MAX} changes`);
-    yield* table.upgrader.require(USERS_FORMAT, "a user, group or named policy");
+    yield* table.upgrader.require(directory.format, "this change of users, policies or issuers");
     const { revision } = directory;
     const { error } = yield* table.commit({ kind: "identities", by, revision, writes });
     if (error === "") return result;

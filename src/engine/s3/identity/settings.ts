@@ -3,10 +3,12 @@
  * so that a mistake stops the node at once. An entry that conflicts with what the cluster has is left
  * out and reported, and holds up neither the other entries nor the node.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { PRESET_KEY_NAME } from "../api/auth/keys.ts";
 import { applyDeclaration, type Declaration, declarationIn } from "./declaration.ts";
 import { type AccountChange, type Directory, scratchDirectory } from "./directory.ts";
+import { deleteIssuer, NEW_ISSUER, NEW_ROLE } from "./issuers.ts";
 
 export type AppliedSettings = {
   /** Why entries were left out, each with the entry's path. */
@@ -21,6 +23,8 @@ const DEFAULTS = {
   groups: { policies: [] },
   users: { policies: [], groups: [], name: PRESET_KEY_NAME },
   serviceAccounts: { policy: null, expires: null, name: PRESET_KEY_NAME },
+  issuers: { ...NEW_ISSUER, isKubernetes: false, isFromSettings: true },
+  roles: { ...NEW_ROLE, isFromSettings: true },
 } as const;
 const SECTIONS = Object.keys(DEFAULTS) as (keyof typeof DEFAULTS)[];
 
@@ -52,6 +56,17 @@ export function applySettings(directory: Directory, declaration: Declaration): A
       conflicts.push(`${section}.${name}: ${error.message}`);
     }
   return { conflicts, changed };
+}
+
+/**
+ * Deletes the issuers and roles that earlier settings have made, and that these do not name. Only a node
+ * that is the whole cluster may do so, since the settings of other nodes may name them.
+ */
+export function deleteDropped(directory: Directory, { issuers, roles }: Declaration): void {
+  for (const [name, { isFromSettings }] of directory.roles.entries())
+    if (isFromSettings && !roles?.[name]) directory.roles.set(name, null);
+  for (const [name, { isFromSettings }] of directory.issuers.entries())
+    if (isFromSettings && !issuers?.[name]) deleteIssuer(directory, name);
 }
 
 /** Deletes a service account that is to have another parent, so that it is made anew. */
@@ -119,13 +134,30 @@ function checkNamesDiffer(text: string): void {
   }
 }
 
-/** Parses YAML or JSON. `ownKey` is the access key of the same settings, which may be a parent. Throws BAD_OPTION. */
-export function parseIdentities(text: string, ownKey: string | undefined): Declaration {
+/** Throws USAGE unless settings can be applied to an empty cluster. `ownKey` is their access key. */
+export function checkSettings(declaration: Declaration, ownKey?: string): void {
+  const directory = scratchDirectory(ownKey === undefined ? [] : [{ accessKey: ownKey }]);
+  const [fault] = applySettings(directory, declaration).conflicts;
+  if (fault !== undefined) throw new EngineError("USAGE", fault);
+}
+
+/**
+ * Parses YAML or JSON, and adds the issuers and roles of `others`, which other settings have made.
+ * `ownKey` is the access key of the same settings, which may be a parent. Throws BAD_OPTION.
+ */
+export function parseIdentities(
+  text: string,
+  ownKey: string | undefined,
+  others: Declaration = {},
+): Declaration {
   try {
-    const declaration = declarationIn(parseYaml(text));
-    const directory = scratchDirectory(ownKey === undefined ? [] : [{ accessKey: ownKey }]);
-    const [fault] = applySettings(directory, declaration).conflicts;
-    if (fault !== undefined) throw new EngineError("USAGE", fault);
+    const own = declarationIn(parseYaml(text));
+    const declaration = {
+      ...own,
+      ...(others.issuers && { issuers: { ...others.issuers, ...own.issuers } }),
+      ...(others.roles && { roles: { ...others.roles, ...own.roles } }),
+    };
+    checkSettings(declaration, ownKey);
     checkNamesDiffer(text);
     return declaration;
   } catch (cause) {

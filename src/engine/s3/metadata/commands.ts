@@ -37,6 +37,7 @@ import {
   aclName,
   attributeFields,
   auditKeyFields,
+  author,
   bucketLock,
   bucketName,
   checksum,
@@ -69,7 +70,7 @@ const settingName = text(32);
 const etag = text(64);
 const versionId = nullable(text(16));
 /** The fields of a command on a bucket. The ID distinguishes it from an earlier bucket of the same name. */
-const inBucket = { by: accessKey, bucket: bucketName, bucketId: u53 };
+const inBucket = { by: author, bucket: bucketName, bucketId: u53 };
 const ofUpload = { ...inBucket, key: objectKey, upload: u53 };
 const chunk = nullable(struct({ id: chunkId, size: u53, holders }));
 /**
@@ -118,7 +119,7 @@ export const commands = messages({
   "create-bucket": [
     10,
     {
-      by: accessKey,
+      by: author,
       bucket: bucketName,
       isPublic: flag,
       settings: addedField(
@@ -239,7 +240,7 @@ export const commands = messages({
   /** Records which of `public` and `cors` the node settings gave a bucket. An empty list removes the record. */
   preset: [42, { name: bucketName, openings }],
   /** Writes users, groups and named policies, unless they have changed since the sender read `revision`. */
-  identities: [43, { by: accessKey, revision: u53, writes: identityWrites }],
+  identities: [43, { by: author, revision: u53, writes: identityWrites }],
   /** Replaces a bucket's notification rules, which are grouped by the webhook that they name. */
   "set-webhooks": [
     60,

@@ -3,7 +3,12 @@
  * which it cannot read (paxos/services/formats.ts). So the format is raised by a command of its own, once every
  * member reads it, and until then the leader refuses every command that would write a newer row.
  */
-import { GARBAGE_FORMAT, IDENTITIES_FORMAT, ZONES_FORMAT } from "../../paxos/cluster/finalized.ts";
+import {
+  GARBAGE_FORMAT,
+  IDENTITIES_FORMAT,
+  SIGN_IN_FORMAT,
+  ZONES_FORMAT,
+} from "../../paxos/cluster/finalized.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Command } from "./commands.ts";
@@ -18,7 +23,9 @@ import {
 } from "./schema.ts";
 
 /** The newest format that this build reads. docs/design/s3.md lists what each one adds. */
-export const S3_FORMAT = 6;
+export const S3_FORMAT = 7;
+/** The first metadata format that has issuers and roles, and policies that name a token's claims. */
+export const ISSUERS_FORMAT = 7;
 /** The first metadata format that has users, groups, named policies and service accounts. */
 export const USERS_FORMAT = 6;
 /** The first metadata format that has the feed of changes. */
@@ -47,6 +54,7 @@ export const hasFormat3 = (rows: S3Rows): boolean => s3FormatOf(rows) >= AUTOMAT
 
 /** The newest S3 metadata format that a release reads, by the format of its `cluster` service. 0 stands for 3 or less. */
 function s3FormatOfRelease(release: number): number {
+  if (release >= SIGN_IN_FORMAT) return ISSUERS_FORMAT;
   if (release >= IDENTITIES_FORMAT) return USERS_FORMAT;
   return release >= GARBAGE_FORMAT ? GC_QUEUE_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
 }

@@ -2,10 +2,12 @@
  * The rows of groups and named policies, and the command that changes them and the rows of users. The
  * sender decides on what it has read (identity/directory.ts). The leader only compares and swaps.
  */
+
 import { concatBytes, equalBytes, utf8 } from "../../base/bytes.ts";
 import { sha256 } from "../../base/sha256.ts";
 import { bytes, fixed, flag, list, nullable, struct, text, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
+import { issuerIn, issuerKeys } from "./issuers.ts";
 import { LeaderRefusal } from "./refusal.ts";
 import { RAW_CODEC, type S3Rows } from "./rows.ts";
 import {
@@ -39,7 +41,7 @@ export const identityKeys = {
 const write = struct({
   key: bytes(256),
   was: nullable(fixed(32)),
-  now: nullable(bytes(2 * POLICY_BYTES_MAX)),
+  now: nullable(bytes(3 * POLICY_BYTES_MAX)),
 });
 export type IdentityWrite = ReturnType<typeof write.read>;
 export const identityWrites = list(write, IDENTITY_WRITES_MAX);
@@ -52,8 +54,10 @@ export const identityRevisionOf = (rows: S3Rows): number =>
 export const isParentGone = (parent: KeyRow | null, generation: number): boolean =>
   parent?.isRevoked === true || (parent?.identity?.generation ?? 0) !== generation;
 
-/** Whether an access key, or its parent, is revoked, deleted or disabled. */
+/** Whether an access key, or its parent, is revoked, deleted or disabled, or a subject's issuer is deleted. */
 export function isKeyEnded(rows: S3Rows, accessKey: string): boolean {
+  const issuer = issuerIn(accessKey);
+  if (issuer !== null) return !rows.has(issuerKeys.issuer(issuer));
   const row = rows.get(rowKeys.accessKey(accessKey), keyRow);
   if (row === null) return false;
   const { isRevoked, identity } = row;

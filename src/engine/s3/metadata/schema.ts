@@ -267,6 +267,8 @@ export const upgradedRow = record("upgrade", { version: u53 });
 export const grants = list(text(1_200), GRANT_COUNT_MAX);
 export const KEY_NAME_BYTES_MAX = 128;
 export const keyName = text(KEY_NAME_BYTES_MAX);
+/** Who made a change: an access key, or `ISSUER/SUBJECT`. One of over 128 bytes needs format 7. */
+export const author = text(512);
 export const POLICY_BYTES_MAX = 20 * 1_024;
 export const INLINE_POLICY_BYTES_MAX = 4 * 1_024;
 /** The most policies that a user or a group has, and the most groups that a user is in. */

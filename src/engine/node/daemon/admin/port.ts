@@ -47,7 +47,12 @@ import type { StopNotice } from "../../../operations/stop-notice.ts";
 import type { Zones } from "../../../operations/zones.ts";
 import { allMembers, nonVotersOf } from "../../../paxos/cluster/cluster-map.ts";
 import type { LargeReads } from "../../../paxos/services/large-read.ts";
-import { changeIdentities, listIdentities } from "../../../s3/admin/identities.ts";
+import {
+  changeIdentities,
+  checkIssuer,
+  listIdentities,
+  revokeSessions,
+} from "../../../s3/admin/identities.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../../s3/admin/keys.ts";
 import { bucketNames, readUsage, setQuota } from "../../../s3/admin/usage.ts";
 import { commit } from "../../../s3/chunks/deps.ts";
@@ -353,7 +358,7 @@ const processMetrics = ({ marks, damage }: AdminParts): Metric[] => [
 ];
 
 const s3Handlers = (
-  { admin, secret }: S3Host,
+  { admin, signIn, secret }: S3Host,
   node: NodeIdentity,
 ): AdminHandlers<RoutesBelow<"/s3/">> => ({
   "GET /s3/status": () => admin.status(),
@@ -363,6 +368,8 @@ const s3Handlers = (
   "POST /s3/add-key": ({ body }) => toPromise(createKey(admin, body)),
   "GET /s3/identities": () => toPromise(listIdentities(admin)),
   "POST /s3/identities": ({ body }) => toPromise(changeIdentities(admin, body)),
+  "POST /s3/check-issuer": ({ body }) => checkIssuer(admin, signIn, body.name),
+  "POST /s3/revoke-subject": ({ body }) => toPromise(revokeSessions(admin, body)),
   "POST /s3/update-key": ({ body }) => toPromise(updateKey(admin, body)),
   "POST /s3/revoke": ({ body }) => toPromise(revokeKey(admin, body.accessKey)),
   "POST /s3/rotate-secret": ({ body }) => secret.rotate(admin.table, body.acceptsLoss === true),

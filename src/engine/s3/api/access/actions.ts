@@ -105,6 +105,7 @@ export const ACCOUNT_ACTIONS = [
   "admin:UpdatePolicyAssociation",
   "admin:UpdateServiceAccount",
   "sts:AssumeRole",
+  "sts:AssumeRoleWithWebIdentity",
 ] as const;
 export type AccountAction = (typeof ACCOUNT_ACTIONS)[number];
 

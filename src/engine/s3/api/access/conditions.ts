@@ -31,8 +31,19 @@ const LATEST_KEYS = {
   "s3:tlsversion": "number",
 } as const;
 
-/** The condition keys that only the policies of users have. */
-const USER_KEYS = { "aws:username": "text", "aws:userid": "text", "aws:groups": "text" } as const;
+/** The claims of a token that a policy may name, as in MinIO. */
+export const CLAIM_NAMES: readonly string[] =
+  `sub iss aud jti upn name groups given_name family_name
+  middle_name nickname preferred_username profile picture website email gender birthdate
+  phone_number address scope client_id`.split(/\s+/);
+
+/** The condition keys that only the policies of users have. `jwt:` is followed by a claim's name. */
+const USER_KEYS = {
+  "aws:username": "text",
+  "aws:userid": "text",
+  "aws:groups": "text",
+  "jwt:": "text",
+} as const;
 export const isUserKey = (key: string): boolean => Object.hasOwn(USER_KEYS, key);
 
 /** All condition keys. A key that ends in a slash is followed by a tag name. */
@@ -65,7 +76,7 @@ const TIMED_KEYS: readonly ConditionKey[] = [
 
 export type Condition = {
   readonly key: ConditionKey;
-  /** The tag that the condition key names, or empty. */
+  /** The tag or the claim that the condition key names, or empty. */
   readonly tag: string;
   /** Tests the request's values for the key, which are empty if it lacks the key. A date is in milliseconds. */
   holds(values: readonly string[]): boolean;
@@ -155,9 +166,10 @@ export function parseCondition(
   texts: readonly string[],
   compile: Compile,
 ): Condition {
-  const tag = name.replace(/^[^/]*\/?/, "");
+  const tag = name.replace(/^jwt:|^[^/]*\/?/, "");
   const key = name.slice(0, name.length - tag.length).toLowerCase() as ConditionKey;
-  if (!Object.hasOwn(KEYS, key) || (key.endsWith("/") && tag === "") || tag.includes("${"))
+  const isTagMissing = key === "jwt:" ? !CLAIM_NAMES.includes(tag) : key.endsWith("/") && !tag;
+  if (!Object.hasOwn(KEYS, key) || isTagMissing || tag.includes("${"))
     throw unsupportedInPolicy("condition key", name);
   const [, set, base = "", ifExists] =
     /^(?:(ForAnyValue|ForAllValues):)?(.*?)(IfExists)?$/s.exec(operator) ?? [];

@@ -117,9 +117,11 @@ function lookUp({ key, tag }: Condition, context: PolicyContext): Found {
     }
     case "aws:username":
     case "aws:userid":
-      return caller.key?.identity?.holder;
+      return caller.key?.identity?.user.name;
     case "aws:groups":
-      return [...(caller.key?.identity?.groups ?? [])];
+    case "jwt:":
+      // As in MinIO, `aws:groups` is the same as `jwt:groups`.
+      return [...(caller.key?.identity?.user.claims[tag || "groups"] ?? [])];
     case "aws:referer":
       return call.headers.get("referer");
     case "aws:useragent":

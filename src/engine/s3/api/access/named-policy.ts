@@ -3,12 +3,14 @@
  * (docs/reference/identities.md). They are written for MinIO, so its rules for actions and resources
  * apply. They are translated here into statements for the one evaluator.
  */
+
 import { utf8 } from "../../../base/bytes.ts";
+import { ISSUERS_FORMAT, USERS_FORMAT } from "../../metadata/format.ts";
 import { ACCOUNT_ACTIONS, REQUIRED_RIGHT, versionedAction } from "./actions.ts";
-import { malformedPolicy, unsupportedInPolicy } from "./conditions.ts";
+import { CLAIM_NAMES, malformedPolicy, unsupportedInPolicy } from "./conditions.ts";
 import { type Matcher, wildcard } from "./patterns.ts";
 import { fieldsOf, PatternCompiler, parseDocument, principalsOf, textsOf } from "./policy.ts";
-import type { Policy, Statement } from "./statement.ts";
+import type { Claims, Policy, PolicyUser, Statement } from "./statement.ts";
 
 const ELEMENTS = "Sid Effect Principal Action NotAction Resource NotResource Condition";
 
@@ -38,7 +40,6 @@ const ABSENT_ACTIONS = [
     DescribePolicy DescribeSelfIdentity ErrorLog GetPolicy ImportKey KeyStatus ListIdentities
     ListKeys ListPolicies Metrics SetPolicy Status Version`,
   ),
-  "sts:AssumeRoleWithWebIdentity",
 ];
 
 /**
@@ -104,14 +105,33 @@ function withImplied(named: readonly string[], isAllow: boolean): Set<string> {
 }
 
 class NamedParser extends PatternCompiler {
-  private readonly user: string;
+  /** Whether a statement was left out, which a node that lacks metadata format 7 would refuse. */
+  hasLeftOut = false;
+  private readonly user: PolicyUser;
 
-  constructor(user: string) {
+  constructor(user: PolicyUser) {
     super();
     this.user = user;
   }
 
-  statements(value: unknown): Statement[] {
+  parse(text: string): Policy {
+    return parseDocument(text, (each) => this.statementsUnlessIdle(each)).statements.flat();
+  }
+
+  /** An Allow of only `kms:` actions allows nothing here, so what Cairn does not know in it is harmless. */
+  private statementsUnlessIdle(value: unknown): Statement[] {
+    try {
+      return this.statements(value);
+    } catch (error) {
+      const { Effect, Action, NotAction } = fieldsOf("A statement", value);
+      if (Effect !== "Allow" || NotAction !== undefined) throw error;
+      if (!textsOf("Action", Action).every((action) => /^kms:/i.test(action))) throw error;
+      this.hasLeftOut = true;
+      return [];
+    }
+  }
+
+  private statements(value: unknown): Statement[] {
     const fields = fieldsOf("A statement", value, ELEMENTS);
     const { Effect, Principal = "*", Action, NotAction, Resource, NotResource } = fields;
     if (Effect !== "Allow" && Effect !== "Deny")
@@ -128,16 +148,17 @@ class NamedParser extends PatternCompiler {
       Action === undefined
         ? otherActions(texts, isAllow)
         : texts.flatMap((text) => actionsIn(text, isAllow));
-    const covers =
-      Action !== undefined && !texts.some((text) => isOfS3(text.toLowerCase()))
-        ? (): boolean => true
-        : this.resources(Resource ?? NotResource, NotResource !== undefined, isAllow);
+    const hasResources = Action === undefined || texts.some((text) => isOfS3(text.toLowerCase()));
+    const paths = hasResources ? this.paths(Resource ?? NotResource) : [];
+    const isInverted = NotResource !== undefined;
+    const covers = hasResources ? this.resources(paths, isInverted, isAllow) : (): boolean => true;
     const conditions = this.conditions(fields["Condition"] ?? {}, this.user);
     const common = { isAllow, principals: [], conditions };
     const own = {
       ...common,
       actions: Action === undefined ? new Set(named) : withImplied(named, isAllow),
       covers,
+      ...(!isInverted && { paths }),
     };
     const governed = named.flatMap((action) => GOVERNED_BY[action] ?? []);
     if (governed.length === 0) return [own];
@@ -145,13 +166,16 @@ class NamedParser extends PatternCompiler {
     return [own, { ...common, actions: withImplied(governed, isAllow), covers: coversBucket }];
   }
 
-  /** Compiles resources. As in MinIO, a bucket is matched as `BUCKET/`, so `BUCKET/*` covers it too. */
-  private resources(value: unknown, isInverted: boolean, isAllow: boolean): Matcher {
-    const paths = textsOf("Resource", value, this.user).map((text) => {
+  private paths(value: unknown): string[] {
+    return textsOf("Resource", value, this.user).map((text) => {
       const path = text === "*" ? "*" : /^arn:aws:s3:::([^/].*)$/s.exec(text)?.[1];
       if (path === undefined) throw unsupportedInPolicy("resource", text);
       return path;
     });
+  }
+
+  /** Compiles resources. As in MinIO, a bucket is matched as `BUCKET/`, so `BUCKET/*` covers it too. */
+  private resources(paths: readonly string[], isInverted: boolean, isAllow: boolean): Matcher {
     const patterns = paths.map(this.pattern);
     const fits = (text: string): boolean => patterns.some((matches) => matches(text));
     return (resource) => {
@@ -165,15 +189,26 @@ class NamedParser extends PatternCompiler {
 }
 
 /** Parses a named or inline policy for one user. Throws MalformedPolicy. */
-export function parseNamedPolicy(text: string, user: string): Policy {
-  const parser = new NamedParser(user);
-  return parseDocument(text, (each) => parser.statements(each)).statements.flat();
+export const parseNamedPolicy = (text: string, name: string, claims: Claims = {}): Policy =>
+  new NamedParser({ name, claims }).parse(text);
+
+/** With the longest names, the patterns are as costly as they usually become. */
+const LONG_NAME = "u".repeat(128);
+const ANY_USER: PolicyUser = {
+  name: LONG_NAME,
+  claims: Object.fromEntries(CLAIM_NAMES.map((name) => [name, [LONG_NAME]])),
+};
+
+/** The metadata format that every node must read, before a valid policy is stored or put in a token. */
+export function formatOfPolicy(text: string): number {
+  const parser = new NamedParser(ANY_USER);
+  parser.parse(text);
+  return parser.hasLeftOut || /(\$\{|")jwt:/.test(text) ? ISSUERS_FORMAT : USERS_FORMAT;
 }
 
 /** Checks a policy for any user, and returns it without white space. Throws MalformedPolicy. */
 export function compactPolicy(text: string, bytesMax: number): string {
-  // With the longest name, the patterns are as costly as they can become.
-  parseNamedPolicy(text, "u".repeat(128));
+  new NamedParser(ANY_USER).parse(text);
   const compact = JSON.stringify(JSON.parse(text));
   if (utf8(compact).length > bytesMax)
     throw malformedPolicy(`The policy has more than ${bytesMax} bytes, without its white space.`);

@@ -8,6 +8,9 @@ export type Matcher = (text: string) => boolean;
 /** An escaped wildcard is a lone surrogate in a pattern, since no request can contain one. */
 export const literalOf = (char: string): string => ({ "*": "\udc2a", "?": "\udc3f" })[char] ?? char;
 
+/** Stands for a variable that has no value. It is a lone surrogate too, and so matches nothing. */
+export const NO_MATCH = "\udc00";
+
 /** Turns the escaped wildcards of a pattern into the characters that they match. */
 export const plainTextOf = (pattern: string): string =>
   pattern.replace(/\u{dc2a}/gu, "*").replace(/\u{dc3f}/gu, "?");

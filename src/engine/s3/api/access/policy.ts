@@ -12,14 +12,15 @@ import {
   UNCHECKED_ACTIONS,
 } from "./actions.ts";
 import {
+  CLAIM_NAMES,
   type Condition,
   isUserKey,
   malformedPolicy,
   parseCondition,
   unsupportedInPolicy,
 } from "./conditions.ts";
-import { lengthAfterStar, literalOf, type Matcher, wildcard } from "./patterns.ts";
-import type { Statement } from "./statement.ts";
+import { lengthAfterStar, literalOf, type Matcher, NO_MATCH, wildcard } from "./patterns.ts";
+import type { PolicyUser, Statement } from "./statement.ts";
 
 /** The limit on the text after a wildcard. It bounds one match, which a DeleteObjects repeats for 1,000 keys. */
 const SEARCHED_LENGTH_MAX = 1_024;
@@ -45,16 +46,25 @@ export function fieldsOf(what: string, value: unknown, known?: string): Record<s
   return value as Record<string, unknown>;
 }
 
-/** Reads a string or a list of strings, and fills in its escapes. With a `user`, it fills in that name's variables too. */
-export function textsOf(what: string, value: unknown, user?: string): string[] {
+/** A variable's value in a pattern, or null if there is no such variable. Wildcards in a claim stay text. */
+function variableIn(name: string, user: PolicyUser): string | null {
+  if (name === "aws:username" || name === "aws:userid") return user.name;
+  const claim = CLAIM_NAMES.find((each) => name === `jwt:${each}`);
+  if (claim === undefined) return null;
+  return user.claims[claim]?.[0]?.replace(/[*?]/g, literalOf) || NO_MATCH;
+}
+
+/** Reads a string or a list of strings, and fills in its escapes. With a `user`, it fills in the variables too. */
+export function textsOf(what: string, value: unknown, user?: PolicyUser): string[] {
   const texts = [value].flat().map((each) => (typeof each === "boolean" ? String(each) : each));
   if (texts.length === 0 || !texts.every((text) => typeof text === "string"))
     throw malformedPolicy(`${what} must be a string or a list of strings.`);
   return texts.map((text) =>
-    text.replace(/\$\{(?:([*?$])\}|(aws:user(?:name|id))\})?/g, (_, escaped, variable) => {
+    text.replace(/\$\{(?:([*?$])\}|([\w:]+)\})?/g, (_, escaped, variable = "") => {
       if (escaped !== undefined) return literalOf(escaped);
-      if (variable !== undefined && user !== undefined) return user;
-      throw unsupportedInPolicy("variable in", text);
+      const value = user === undefined ? null : variableIn(variable, user);
+      if (value === null) throw unsupportedInPolicy("variable in", text);
+      return value;
     }),
   );
 }
@@ -105,7 +115,7 @@ export class PatternCompiler {
     return wildcard(text);
   };
 
-  conditions(value: unknown, user?: string): Condition[] {
+  conditions(value: unknown, user?: PolicyUser): Condition[] {
     return Object.entries(fieldsOf("Condition", value)).flatMap(([operator, tests]) => {
       const named = Object.entries(fieldsOf(operator, tests));
       if (named.length === 0) throw malformedPolicy("A condition names no key.");

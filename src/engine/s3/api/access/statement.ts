@@ -11,6 +11,13 @@ export type Statement = {
   readonly actions: ReadonlySet<string>;
   /** Matches the statement's resources against `BUCKET` or `BUCKET/KEY`. */
   readonly covers: Matcher;
+  /** The patterns of a key's own policy that `covers` matches, unless it has a `NotResource`. */
+  readonly paths?: readonly string[];
   readonly conditions: readonly Condition[];
 };
 export type Policy = readonly Statement[];
+
+/** A token's claims by name. Only `groups` can have several values, and a local user has that too. */
+export type Claims = Readonly<Record<string, readonly string[]>>;
+/** The values of a policy's variables. */
+export type PolicyUser = { readonly name: string; readonly claims: Claims };

@@ -2,14 +2,23 @@
  * Finds the key that a request names, with the rights that it has now. Every request looks whether
  * the rows behind them have changed, so that a change holds on each node as soon as it is committed.
  */
-import { groupRow, identityKeys, isParentGone, policyRow } from "../../metadata/identities.ts";
+
+import { groupRow, identityKeys, isParentGone } from "../../metadata/identities.ts";
+import { issuerKeys, issuerRow } from "../../metadata/issuers.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { type Identity, keyRow, rowKeys } from "../../metadata/schema.ts";
-import { BUILT_IN_POLICIES, parseNamedPolicy } from "../access/named-policy.ts";
-import type { Policy } from "../access/statement.ts";
+import { parseNamedPolicy } from "../access/named-policy.ts";
+import type { Policy, PolicyUser } from "../access/statement.ts";
 import { S3Error } from "../errors.ts";
 import type { AccessKey, KeyIdentity, Keyring } from "./keys.ts";
 import { openSession, sessionSecretOf } from "./session.ts";
+import {
+  issuerIdOf,
+  openIssuer,
+  policyTextNamed,
+  presentPoliciesOf,
+  type WebIdentity,
+} from "./web-identity.ts";
 
 /** The cache is emptied when the names and the policies of its entries reach this length. */
 const CACHED_LENGTH_MAX = 4 * 1_024 * 1_024;
@@ -20,8 +29,11 @@ type Derivation = Pick<KeyIdentity, "kind" | "expiresMs" | "token"> & {
   readonly parent: string;
   readonly generation: number;
   readonly policy: string | null;
-  secretOf(parent: AccessKey): string;
+  readonly web?: WebIdentity;
+  secretOf(parent: Pick<AccessKey, "secretKey">): string;
 };
+/** A key, with the access keys whose rows it was made from, and the texts of its policies. */
+type Derived = { key: AccessKey; owners: readonly string[]; texts: readonly string[] };
 type Cached = {
   readonly key: AccessKey;
   /** The rows that the key was made from, each with the version that had last written it. */
@@ -50,20 +62,13 @@ export function findKey(
     own && row?.identity
       ? storedDerivation(own, row.identity)
       : sessionDerivation(keyring, accessKey, token ?? "");
-  const parentRow = rows.get(rowKeys.accessKey(derivation.parent), keyRow);
-  const parent = keyring.find(rows, derivation.parent, parentRow);
-  const user = parentRow?.identity ?? null;
-  if (parent === null || user?.isDisabled || isParentGone(parentRow, derivation.generation))
-    return null;
-  const { groups, texts } = policiesOf(rows, user);
-  const identity = identityOf(derivation, groups, texts);
-  const key = {
-    accessKey,
-    secretKey: derivation.secretOf(parent),
-    grants: parent.grants,
-    identity,
-  };
-  const owners = new Set([derivation.parent, own?.accessKey ?? derivation.parent]);
+  const derived =
+    derivation.web === undefined
+      ? derivedFromParent(keyring, rows, accessKey, derivation)
+      : derivedFromIssuer(keyring, rows, accessKey, derivation, derivation.web);
+  if (derived === null) return null;
+  const { key, texts } = derived;
+  const owners = new Set([...derived.owners, ...(own ? [accessKey] : [])]);
   const sources = [identityKeys.revision(), ...[...owners].map(rowKeys.accessKey)].map(
     (rowKey) => [rowKey, rows.writtenAt(rowKey)] as const,
   );
@@ -72,6 +77,42 @@ export function findKey(
   const { entries, length: before } = hasRoom ? cache : { entries: new Map(), length: 0 };
   caches.set(keyring, { entries: entries.set(name, { key, sources }), length: before + length });
   return key;
+}
+
+function derivedFromParent(
+  keyring: Keyring,
+  rows: S3Rows,
+  accessKey: string,
+  derivation: Derivation,
+): Derived | null {
+  const parentRow = rows.get(rowKeys.accessKey(derivation.parent), keyRow);
+  const parent = keyring.find(rows, derivation.parent, parentRow);
+  const user = parentRow?.identity ?? null;
+  if (parent === null || user?.isDisabled || isParentGone(parentRow, derivation.generation))
+    return null;
+  const { groups, texts } = policiesOf(rows, user);
+  const identity = identityOf(derivation, { name: derivation.parent, claims: { groups } }, texts);
+  const secretKey = derivation.secretOf(parent);
+  const key = { accessKey, secretKey, grants: parent.grants, identity };
+  return { key, owners: [derivation.parent], texts };
+}
+
+function derivedFromIssuer(
+  keyring: Keyring,
+  rows: S3Rows,
+  accessKey: string,
+  derivation: Derivation,
+  web: WebIdentity,
+): Derived | null {
+  const row = rows.get(issuerKeys.issuer(web.issuer), issuerRow);
+  const issuer = row && openIssuer(keyring, web.issuer, row);
+  const policies = presentPoliciesOf(rows, web);
+  if (issuer === null || issuerIdOf(issuer) !== web.issuerId || policies === null) return null;
+  const texts = [...policies.values()];
+  const rights = identityOf(derivation, { name: web.username, claims: web.claims }, texts);
+  const identity = { ...rights, webPolicies: [...policies.keys()] };
+  const key = { accessKey, secretKey: derivation.secretOf(issuer), grants: [], identity };
+  return { key, owners: [], texts };
 }
 
 const storedDerivation = (own: AccessKey, identity: Identity): Derivation => ({
@@ -86,7 +127,7 @@ const storedDerivation = (own: AccessKey, identity: Identity): Derivation => ({
 
 function sessionDerivation(keyring: Keyring, accessKey: string, token: string): Derivation {
   const session = openSession(keyring, accessKey, token);
-  const secretOf = (parent: AccessKey): string => sessionSecretOf(parent, session);
+  const secretOf: Derivation["secretOf"] = (parent) => sessionSecretOf(parent, session);
   return { ...session, kind: "temporary key", token, secretOf };
 }
 
@@ -102,23 +143,21 @@ export function policiesOf(
     for (const policy of group.policies) names.add(policy);
     return true;
   });
-  const texts = [...names].flatMap(
-    (name) =>
-      rows.get(identityKeys.policy(name), policyRow)?.text ?? BUILT_IN_POLICIES.get(name) ?? [],
-  );
+  const texts = [...names].flatMap((name) => policyTextNamed(rows, name) ?? []);
   return { groups, texts };
 }
 
 function identityOf(
   { kind, parent, policy, expiresMs, token }: Derivation,
-  groups: readonly string[],
+  user: PolicyUser,
   texts: readonly string[],
 ): KeyIdentity {
-  const named = texts.flatMap((text) => parseNamedPolicy(text, parent));
-  const inline = policy === null ? null : parseNamedPolicy(policy, parent);
+  const parse = (text: string): Policy => parseNamedPolicy(text, user.name, user.claims);
+  const named = texts.flatMap(parse);
+  const inline = policy === null ? null : parse(policy);
   const all: Policy = [...named, ...(inline ?? [])];
   return {
-    ...{ kind, holder: parent, groups, inline, expiresMs, token },
+    ...{ kind, holder: parent, user, inline, expiresMs, token },
     allows: named.filter(({ isAllow }) => isAllow),
     denies: all.filter(({ isAllow }) => !isAllow),
     needsTime: all.some(({ conditions }) => conditions.some(({ needsTime }) => needsTime)),

@@ -3,12 +3,13 @@
  * right. The secrets of other keys are stored sealed with AES-256-GCM under the cluster secret, which
  * is never in the store in the clear, so a dump or a sync of the store reveals none of them.
  */
+
 import { hkdfSync } from "node:crypto";
 import { fromUtf8, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { type KeyRow, keyRow, rowKeys } from "../../metadata/schema.ts";
-import type { Policy } from "../access/statement.ts";
+import type { Policy, PolicyUser } from "../access/statement.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "../data/cipher.ts";
 import { isBucketName } from "../request.ts";
 import { signingKey } from "./sigv4.ts";
@@ -31,9 +32,11 @@ export type S3Credentials = { readonly accessKey: string; readonly secretKey: st
 /** The rights of a user, a service account or a temporary key, beyond grants. */
 export type KeyIdentity = {
   readonly kind: "user" | "service account" | "temporary key";
-  /** The access key whose rights these are: the user itself, or the parent. */
+  /** Whose rights these are: the user itself, the parent, or a provider's `ISSUER/SUBJECT`. */
   readonly holder: string;
-  readonly groups: readonly string[];
+  readonly user: PolicyUser;
+  /** The names of the policies that a provider's session has. */
+  readonly webPolicies?: readonly string[];
   /** Each Allow of the holder's policies and of its groups' policies. */
   readonly allows: Policy;
   /** Each Deny of those policies and of the inline policy. */
@@ -112,12 +115,13 @@ export const rootCredentials = (clusterSecret: Uint8Array): S3Credentials =>
 export const secretIdOf = (clusterSecret: Uint8Array): string =>
   deriveFromSecret(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
 
-/** The kind of value that the keyring encrypts: an access key's secret, an object's data key, or a session. */
-export type SealPurpose = "access" | "data" | "session";
+/** The kind of value that the keyring encrypts: an access key's secret, a data key, a session, or an issuer's secrets. */
+export type SealPurpose = "access" | "data" | "session" | "issuer";
 const SEALING = {
   access: "cairn s3 key sealing",
   data: "cairn s3 data key sealing",
   session: "cairn s3 session sealing",
+  issuer: "cairn s3 issuer sealing",
 } as const;
 
 /** Encrypts stored keys under the current cluster secret, and decrypts them with it or an earlier secret. */

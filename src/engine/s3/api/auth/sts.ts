@@ -1,26 +1,28 @@
 /**
- * STS's AssumeRole, which MinIO serves at `/` of its S3 port. It gives a temporary key with the rights
- * of the key that signs, narrowed by an inline policy. Cairn has no roles, so `RoleArn` is ignored.
+ * STS, which MinIO serves at `/` of its S3 port. AssumeRole gives a temporary key with the rights of the
+ * key that signs, and ignores `RoleArn`. AssumeRoleWithWebIdentity gives one for a provider's token.
  */
+
 import { lenientText } from "../../../base/bytes.ts";
 import { toPromise } from "../../../host/task.ts";
 import { readBarrier } from "../../chunks/deps.ts";
 import { USERS_FORMAT } from "../../metadata/format.ts";
+import { authorOf, SESSION_SECONDS } from "../../metadata/issuers.ts";
 import { INLINE_POLICY_BYTES_MAX, keyRow, rowKeys } from "../../metadata/schema.ts";
 import { fetchAgreedTime } from "../access/context.ts";
 import { accountEffect } from "../access/key-rights.ts";
-import { compactPolicy } from "../access/named-policy.ts";
+import { compactPolicy, formatOfPolicy } from "../access/named-policy.ts";
 import { element, isoTime, leaf } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
 import { notImplemented, type S3Code, S3Error } from "../errors.ts";
+import { jsonResponse } from "../own-operations.ts";
 import type { RequestTarget, S3Request, S3Response } from "../request.ts";
+import type { Form, SessionTerms, SignIn } from "../sign-in/sign-in.ts";
 import { parseStsSignature } from "./auth.ts";
 import { authenticate } from "./caller.ts";
-import { issueSession } from "./session.ts";
+import { issueSession, type TemporaryKey } from "./session.ts";
 
 const BODY_BYTES_MAX = 64 * 1_024;
-/** The lifetimes of a temporary key, as in MinIO. */
-const DURATION_S = { min: 900, usual: 3_600, max: 365 * 86_400 };
 /** The parameters that would narrow or guard a session, and that Cairn cannot honour. */
 const UNSUPPORTED = /^(PolicyArns\.|SerialNumber$|TokenCode$)/;
 const STS_CODES: Partial<Record<S3Code, string>> = {
@@ -48,25 +50,69 @@ export function stsErrorResponse({ code, message, status }: S3Error, id: string)
   return stsResponse(status, "ErrorResponse", error, leaf("RequestId", id));
 }
 
-function durationSecondsIn(given: string | undefined): number {
-  const seconds = given ? Number(given) : DURATION_S.usual;
-  if (Number.isInteger(seconds) && seconds >= DURATION_S.min && seconds <= DURATION_S.max)
-    return seconds;
-  const range = `${DURATION_S.min} to ${DURATION_S.max}`;
-  throw new S3Error("InvalidArgument", `DurationSeconds must be from ${range}.`);
+function durationSecondsIn(given: string | undefined): number | null {
+  if (!given) return null;
+  const [seconds, { min, max }] = [Number(given), SESSION_SECONDS];
+  if (Number.isInteger(seconds) && seconds >= min && seconds <= max) return seconds;
+  throw new S3Error("InvalidArgument", `DurationSeconds must be from ${min} to ${max}.`);
 }
 
-export async function assumeRole(
+function termsIn(form: Form): SessionTerms {
+  const unsupported = [...form.keys()].find((name) => UNSUPPORTED.test(name));
+  if (unsupported !== undefined) throw notImplemented(`The parameter ${unsupported}`);
+  const [seconds, given] = [durationSecondsIn(form.get("DurationSeconds")), form.get("Policy")];
+  return { seconds, inlinePolicy: given ? compactPolicy(given, INLINE_POLICY_BYTES_MAX) : null };
+}
+
+const keyElements = (issued: TemporaryKey, arn: string): string[] => [
+  element("AssumedRoleUser", leaf("Arn", arn), leaf("AssumedRoleId", issued.accessKey)),
+  element(
+    "Credentials",
+    leaf("AccessKeyId", issued.accessKey),
+    leaf("SecretAccessKey", issued.secretKey),
+    leaf("SessionToken", issued.token),
+    leaf("Expiration", isoTime(issued.expiresMs).replace(".000", "")),
+  ),
+];
+
+export async function answerSts(
   call: S3Call,
   target: RequestTarget,
-  id: string,
+  signIn: SignIn,
 ): Promise<S3Response> {
-  const { services, request } = call;
-  const { deps, clock } = services.table;
   const body = await call.payload(BODY_BYTES_MAX).bytes();
   const form = new Map([...target.query, ...new URLSearchParams(lenientText(body))]);
-  if (form.get("Action") !== "AssumeRole")
-    throw notImplemented("Any action of STS other than AssumeRole");
+  const ofConsole = call.request.isFromConsole && signIn.answerConsole(call, form);
+  if (ofConsole) return jsonResponse(await ofConsole);
+  const action = form.get("Action");
+  if (action !== "AssumeRole" && action !== "AssumeRoleWithWebIdentity")
+    throw notImplemented("Any action of STS other than AssumeRole and AssumeRoleWithWebIdentity");
+  const elements =
+    action === "AssumeRole"
+      ? await assumeRole(call, target, form, body)
+      : await assumeWithToken(call, form, signIn);
+  const metadata = element("ResponseMetadata", leaf("RequestId", call.id));
+  return stsResponse(200, `${action}Response`, element(`${action}Result`, ...elements), metadata);
+}
+
+async function assumeWithToken(call: S3Call, form: Form, signIn: SignIn): Promise<string[]> {
+  const { issuer, claims, ...issued } = await signIn.assume(call, form, termsIn(form));
+  return [
+    leaf("SubjectFromWebIdentityToken", claims.sub),
+    leaf("Audience", issuer.audience),
+    leaf("Provider", claims.iss),
+    ...keyElements(issued, `arn:aws:sts:::assumed-role/${authorOf(issuer.name, claims.sub)}`),
+  ];
+}
+
+async function assumeRole(
+  call: S3Call,
+  target: RequestTarget,
+  form: Form,
+  body: Uint8Array,
+): Promise<string[]> {
+  const { services, request } = call;
+  const { deps, clock } = services.table;
   const claim = parseStsSignature(request, body, call.nowMs);
   await toPromise(readBarrier(deps));
   await fetchAgreedTime(call);
@@ -76,32 +122,12 @@ export async function assumeRole(
   if (key === null || (key.identity?.kind ?? "user") !== "user")
     throw new S3Error("AccessDenied", "A service account or a temporary key cannot assume a role.");
   if (accountEffect(call, "sts:AssumeRole") === "deny") throw new S3Error("AccessDenied");
-  const unsupported = [...form.keys()].find((name) => UNSUPPORTED.test(name));
-  if (unsupported !== undefined) throw notImplemented(`The parameter ${unsupported}`);
-  const durationMs = durationSecondsIn(form.get("DurationSeconds")) * 1_000;
-  const given = form.get("Policy");
-  const policy = given ? compactPolicy(given, INLINE_POLICY_BYTES_MAX) : null;
+  const { seconds, inlinePolicy: policy } = termsIn(form);
   // A node of an older release would refuse the token.
-  await call.requireFormat(USERS_FORMAT, "a temporary key");
+  await call.requireFormat(policy ? formatOfPolicy(policy) : USERS_FORMAT, "a temporary key");
   const nowMs = call.agreedMs ?? (await toPromise(clock.presentMs()));
-  const expiresMs = Math.floor(nowMs / 1_000) * 1_000 + durationMs;
+  const expiresMs = (Math.floor(nowMs / 1_000) + (seconds ?? SESSION_SECONDS.usual)) * 1_000;
   const [parent, generation] = [key.accessKey, row?.identity?.generation ?? 0];
   const issued = issueSession(services, key, { parent, generation, expiresMs, policy });
-  const result = element(
-    "AssumeRoleResult",
-    element(
-      "AssumedRoleUser",
-      leaf("Arn", `arn:aws:iam:::user/${parent}`),
-      leaf("AssumedRoleId", issued.accessKey),
-    ),
-    element(
-      "Credentials",
-      leaf("AccessKeyId", issued.accessKey),
-      leaf("SecretAccessKey", issued.secretKey),
-      leaf("SessionToken", issued.token),
-      leaf("Expiration", isoTime(expiresMs).replace(".000", "")),
-    ),
-  );
-  const metadata = element("ResponseMetadata", leaf("RequestId", id));
-  return stsResponse(200, "AssumeRoleResponse", result, metadata);
+  return keyElements(issued, `arn:aws:iam:::user/${parent}`);
 }

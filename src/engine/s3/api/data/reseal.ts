@@ -3,10 +3,12 @@
  * the old one opens nothing in the store. Nothing depends on its finishing: the keyring keeps the
  * older secrets. The root key's service accounts move to the new root key first.
  */
+
 import type { Task } from "../../../host/task.ts";
 import { commit, readBarrier, scanPages } from "../../chunks/deps.ts";
 import type { S3Node } from "../../chunks/node.ts";
 import { editIdentities } from "../../identity/edit.ts";
+import { resealIssuers } from "../../identity/issuers.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
 import { SEALED_PREFIXES, sealedKeyIn } from "../../metadata/sealed.ts";
 import { DATA_KEY_CONTEXT, type Keyring, type SealPurpose } from "../auth/keys.ts";
@@ -23,9 +25,10 @@ export function* reseal(
   const { deps } = table;
   yield* readBarrier(deps);
   const editor = { table, keyring: keyring(), random };
-  report.rootAccounts = yield* editIdentities(editor, "", (directory) =>
-    directory.adoptRootAccounts(),
-  );
+  report.rootAccounts = yield* editIdentities(editor, "", (directory) => {
+    resealIssuers(directory);
+    return directory.adoptRootAccounts();
+  });
   for (const prefix of SEALED_PREFIXES) {
     const purpose: SealPurpose = prefix === prefixes.accessKey ? "access" : "data";
     yield* scanPages(deps, prefix, function* (page) {

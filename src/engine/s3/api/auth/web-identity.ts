@@ -1,0 +1,174 @@
+/**
+ * What a provider's subject may do (docs/design/identities.md): which rights a verified token gives, and
+ * which of them its session still has. Nobody has any rights by default.
+ */
+import { fromUtf8, utf8 } from "../../../base/bytes.ts";
+import { sha256 } from "../../../base/sha256.ts";
+import { identityKeys, policyRow } from "../../metadata/identities.ts";
+import {
+  type IssuerRow,
+  issuerKeys,
+  type RoleRow,
+  revocationIdOf,
+  revocationRow,
+  roleRow,
+} from "../../metadata/issuers.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
+import { ATTACHED_COUNT_MAX } from "../../metadata/schema.ts";
+import { CLAIM_NAMES } from "../access/conditions.ts";
+import { BUILT_IN_POLICIES } from "../access/named-policy.ts";
+import type { Claims } from "../access/statement.ts";
+import { S3Error } from "../errors.ts";
+import type { Keyring } from "./keys.ts";
+
+/** Claims of up to this length all travel in the session. Of longer ones, only those that a policy names. */
+const ALL_CLAIMS_LENGTH_MAX = 1_024;
+const CLAIM_VALUES_MAX = 1_000;
+
+export type IssuerSecrets = {
+  /** The secret from which the secrets of the issuer's sessions derive. */
+  readonly secretKey: string;
+  readonly clientSecret: string | null;
+  /** The token that the provider wants before it shows its keys. */
+  readonly bearerToken: string | null;
+};
+export type Issuer = IssuerRow & IssuerSecrets & { readonly name: string };
+
+/** The claims of a token whose signature, issuer, audience and times were checked. */
+export type VerifiedClaims = Readonly<Record<string, unknown>> & {
+  readonly iss: string;
+  readonly sub: string;
+  readonly exp: number;
+  readonly iat?: number;
+};
+
+/** What a session remembers of the token that it was issued for. */
+export type WebIdentity = {
+  readonly issuer: string;
+  /** Distinguishes the issuer from one of the same name that trusted other tokens. */
+  readonly issuerId: string;
+  readonly subject: string;
+  /** The value of `aws:username`. */
+  readonly username: string;
+  /** The policies that the token's claim named. */
+  readonly policies: readonly string[];
+  /** Its roles, each with the token's groups that the role named. */
+  readonly roles: readonly { name: string; id: string; groups: readonly string[] }[];
+  readonly claims: Claims;
+  /** The names of the claims that were too long to keep. */
+  readonly omitted: readonly string[];
+  /** When the subject had last been revoked, or 0. */
+  readonly revokedMs: number;
+};
+
+/** Adds an issuer's secrets to its row. Returns null if the cluster secret that sealed them is lost. */
+export function openIssuer(keyring: Keyring, name: string, row: IssuerRow): Issuer | null {
+  const plain = keyring.open("issuer", name, row.sealed);
+  return plain && { ...row, name, ...JSON.parse(fromUtf8(plain)) };
+}
+
+export const issuerIdOf = ({ secretKey }: IssuerSecrets): string =>
+  sha256(utf8(secretKey)).toHex().slice(0, 12);
+
+export const policyTextNamed = (rows: S3Rows, name: string): string | undefined =>
+  rows.get(identityKeys.policy(name), policyRow)?.text ?? BUILT_IN_POLICIES.get(name);
+
+const revokedMsOf = (rows: S3Rows, issuer: string, subject: string): number =>
+  rows.get(issuerKeys.revocation(revocationIdOf(issuer, subject)), revocationRow)?.revokedMs ?? 0;
+
+const admits = (role: RoleRow, subject: string, groups: readonly string[]): boolean =>
+  role.isForEveryone ||
+  role.subjects.includes(subject) ||
+  role.groups.some((group) => groups.includes(group));
+
+const namesClaim = (texts: readonly string[], name: string): boolean =>
+  texts.some((text) => new RegExp(`(jwt|aws):${name}\\b`, "i").test(text));
+
+/** The strings of a claim that may be a list. */
+function valuesOf(token: VerifiedClaims, name: string): string[] {
+  const values = [Object.hasOwn(token, name) ? token[name] : []].flat();
+  if (values.length > CLAIM_VALUES_MAX)
+    throw new S3Error("InvalidIdentityToken", `A claim has over ${CLAIM_VALUES_MAX} values.`);
+  return values.flatMap((each) => (typeof each === "string" ? each.toWellFormed() : []));
+}
+
+/** As in MinIO, a claim may list policies with commas, and names that are no policy are passed over. */
+function policiesNamedBy(rows: S3Rows, token: VerifiedClaims, claim: string): string[] {
+  const listed = valuesOf(token, claim).flatMap((each) => each.split(","));
+  const names = [...new Set(listed.map((name) => name.trim()))];
+  const found = names.filter((name) => name.length <= 128 && policyTextNamed(rows, name));
+  if (found.length <= ATTACHED_COUNT_MAX) return found;
+  throw new S3Error("InvalidIdentityToken", `The token names over ${ATTACHED_COUNT_MAX} policies.`);
+}
+
+/** The rights that a sign-in asks for: those of the issuer's claim, and of these roles if they admit it. */
+export type WantedRights = {
+  readonly usesClaim: boolean;
+  readonly roles: readonly (readonly [name: string, role: RoleRow])[];
+  readonly inlinePolicy: string | null;
+};
+
+/** Decides what a verified token gets. Throws AccessDenied if that is nothing. */
+export function admit(
+  rows: S3Rows,
+  from: Issuer,
+  token: VerifiedClaims,
+  wanted: WantedRights,
+): WebIdentity {
+  const { name: issuer, policyClaim } = from;
+  const refuse = (why: string): never => {
+    throw new S3Error("AccessDenied", `The subject ${JSON.stringify(token.sub)} ${why}.`);
+  };
+  const { sub: subject, iat = 0 } = token;
+  const revokedMs = revokedMsOf(rows, issuer, subject);
+  if (revokedMs > 0 && iat * 1_000 <= revokedMs) refuse("was revoked after this token was issued");
+  const groups = valuesOf(token, "groups");
+  const roles = wanted.roles.filter(([, role]) => admits(role, subject, groups));
+  const claim = wanted.usesClaim ? policyClaim : null;
+  const policies = claim === null ? [] : policiesNamedBy(rows, token, claim);
+  const names = [...policies, ...roles.flatMap(([, role]) => role.policies)];
+  if (names.length === 0 && claim === null) refuse("is not bound to a role that gives it rights");
+  if (names.length === 0)
+    refuse(
+      token[claim ?? ""] === undefined
+        ? `has no claim ${JSON.stringify(claim)}, which should name its policies`
+        : `has no existing policy in its claim ${JSON.stringify(claim)}`,
+    );
+  const texts = names.map(
+    (name) => policyTextNamed(rows, name) ?? refuse(`has a role with the missing policy ${name}`),
+  );
+  texts.push(wanted.inlinePolicy ?? "");
+  const all = CLAIM_NAMES.filter(
+    (name) => name === "groups" || typeof token[name] === "string",
+  ).map((name) => [name, valuesOf(token, name)] as const);
+  const areShort = JSON.stringify(all).length <= ALL_CLAIMS_LENGTH_MAX;
+  const omitted = all.flatMap(([name]) => (areShort || namesClaim(texts, name) ? [] : name));
+  // This is MinIO's name for the subject, so folders that are named after it stay its own.
+  const hash = sha256(utf8(`openid:${subject}:${token.iss}`));
+  return {
+    ...{ issuer, issuerId: issuerIdOf(from), subject, policies, omitted, revokedMs },
+    username: hash.toBase64({ alphabet: "base64url", omitPadding: true }),
+    roles: roles.map(([name, { id, groups: bound }]) => {
+      return { name, id, groups: bound.filter((group) => groups.includes(group)) };
+    }),
+    claims: Object.fromEntries(all.filter(([name]) => !omitted.includes(name))),
+  };
+}
+
+/**
+ * The policies that a session has now, by name, or null if it has ended. It ends with any part of its
+ * rights, since that part may have had a Deny. It also ends once a policy names a claim that it lacks.
+ */
+export function presentPoliciesOf(rows: S3Rows, web: WebIdentity): Map<string, string> | null {
+  const revokedMs = revokedMsOf(rows, web.issuer, web.subject);
+  if (revokedMs !== 0 && revokedMs !== web.revokedMs) return null;
+  const names = [...web.policies];
+  for (const { name, id, groups } of web.roles) {
+    const role = rows.get(issuerKeys.role(name), roleRow);
+    if (role?.id !== id || !admits(role, web.subject, groups)) return null;
+    names.push(...role.policies);
+  }
+  const found = new Map(names.map((name) => [name, policyTextNamed(rows, name) ?? ""]));
+  const texts = [...found.values()];
+  return texts.includes("") || web.omitted.some((name) => namesClaim(texts, name)) ? null : found;
+}

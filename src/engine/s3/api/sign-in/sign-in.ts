@@ -1,0 +1,245 @@
+/**
+ * Exchanges a provider's token for a temporary key (docs/reference/sign-in.md), for STS's
+ * AssumeRoleWithWebIdentity and for the console. Its callers are anonymous, so its work and its log
+ * are bounded.
+ */
+import { toPromise } from "../../../host/task.ts";
+import { readBarrier } from "../../chunks/deps.ts";
+import { ISSUER_COUNT_MAX, isIssuerOrRoleName, ROLE_COUNT_MAX } from "../../identity/issuers.ts";
+import {
+  authorOf,
+  issuerKeys,
+  issuerRow,
+  namedRows,
+  roleRow,
+  SESSION_SECONDS,
+} from "../../metadata/issuers.ts";
+import { accountEffect } from "../access/key-rights.ts";
+import { findKey } from "../auth/find-key.ts";
+import { issueSession, type TemporaryKey } from "../auth/session.ts";
+import {
+  admit,
+  type Issuer,
+  openIssuer,
+  type VerifiedClaims,
+  type WantedRights,
+} from "../auth/web-identity.ts";
+import { ANONYMOUS, type S3Call } from "../call.ts";
+import { S3Error } from "../errors.ts";
+import { authorizationUrl, redeemCode, withUserinfo } from "./code-flow.ts";
+import {
+  Provider,
+  type ProviderDeps,
+  ProviderFailure,
+  quoted,
+  UnknownToken,
+  unverifiedClaimsOf,
+} from "./provider.ts";
+
+/** The longest token, as in AWS. */
+const TOKEN_LENGTH_MAX = 20_000;
+const SIGN_INS_PER_SECOND_MAX = 200;
+const LOGGED_PER_MINUTE_MAX = 60;
+const CONSOLE_SECONDS = 12 * 3_600;
+
+export type SignInDeps = ProviderDeps & {
+  warn(text: string, fields: Record<string, string>): void;
+};
+export type Form = ReadonlyMap<string, string>;
+/** What a request asks of its session. Without `seconds`, that lasts an hour, or as long as its token. */
+export type SessionTerms = {
+  readonly seconds: number | null;
+  readonly inlinePolicy: string | null;
+};
+export type WebSession = TemporaryKey & { issuer: Issuer; claims: VerifiedClaims };
+
+/** Allows some number of events in each period. */
+class RateLimit {
+  private readonly countMax: number;
+  private readonly periodMs: number;
+  private period = -1;
+  private count = 0;
+
+  constructor(countMax: number, periodMs: number) {
+    this.countMax = countMax;
+    this.periodMs = periodMs;
+  }
+
+  allows(nowMs: number): boolean {
+    const period = Math.floor(nowMs / this.periodMs);
+    [this.count, this.period] = [period === this.period ? this.count + 1 : 1, period];
+    return this.count <= this.countMax;
+  }
+}
+
+function issuersOf({ services }: S3Call): Issuer[] {
+  const found = services.table.deps.read((rows) =>
+    namedRows(rows, issuerKeys.issuer(""), issuerRow, ISSUER_COUNT_MAX),
+  );
+  return found.flatMap(([name, row]) => openIssuer(services.keyring, name, row) ?? []);
+}
+
+const isForConsole = ({ url, isHidden }: Issuer): boolean => url !== null && !isHidden;
+
+/** The role that an ARN names, such as `arn:aws:iam::000000000000:role/NAME`, if it exists. */
+function rolesNamedBy(call: S3Call, arn: string): WantedRights["roles"] {
+  const name = arn.slice(arn.lastIndexOf("/") + 1);
+  if (!isIssuerOrRoleName(name)) return [];
+  const role = call.services.table.deps.read((rows) => rows.get(issuerKeys.role(name), roleRow));
+  return role === null ? [] : [[name, role]];
+}
+
+const agreedTime = ({ services }: S3Call): Promise<number> =>
+  toPromise(services.table.clock.presentMs());
+
+/** Of the refusals of several issuers, the one that says the most comes first. */
+const rankOf = (error: unknown): number =>
+  error instanceof UnknownToken
+    ? { key: 0, audience: 2, issuer: 3 }[error.part]
+    : Number(error instanceof ProviderFailure);
+
+export class SignIn {
+  private readonly deps: SignInDeps;
+  private readonly providers = new Map<string, Provider>();
+  private readonly signIns = new RateLimit(SIGN_INS_PER_SECOND_MAX, 1_000);
+  private readonly logged = new RateLimit(LOGGED_PER_MINUTE_MAX, 60_000);
+
+  constructor(deps: SignInDeps) {
+    this.deps = deps;
+  }
+
+  /** The cache of an issuer's keys. An issuer gets a new one when it is given another address. */
+  providerOf({ url, keysUrl, authority }: Issuer): Provider {
+    const id = JSON.stringify([url, keysUrl, authority]);
+    if (!this.providers.has(id) && this.providers.size >= 2 * ISSUER_COUNT_MAX)
+      this.providers.clear();
+    return this.providers.getOrInsertComputed(id, () => new Provider(this.deps));
+  }
+
+  /** AssumeRoleWithWebIdentity. As in MinIO, a request that names no known role gets what its claim names. */
+  assume(call: S3Call, form: Form, terms: SessionTerms): Promise<WebSession> {
+    return this.guarded(call, async () => {
+      const [token = "", arn = ""] = [form.get("WebIdentityToken")?.trim(), form.get("RoleArn")];
+      if (token === "") throw new S3Error("InvalidArgument", "WebIdentityToken is missing.");
+      const roles = rolesNamedBy(call, arn);
+      const [, role] = roles[0] ?? [];
+      const issuers = issuersOf(call).filter(({ name, policyClaim }) =>
+        role === undefined ? policyClaim !== null : name === role.issuer,
+      );
+      if (issuers.length === 0)
+        throw new S3Error("AccessDenied", `There is no role ${quoted(arn)} for any issuer.`);
+      const verified = await this.verify(call, issuers, token, form.get("WebIdentityAccessToken"));
+      return this.issue(call, verified, { roles, usesClaim: role === undefined }, terms);
+    });
+  }
+
+  /** Answers one of the console's actions, or returns null if the form names none. */
+  answerConsole(call: S3Call, form: Form): Promise<object> | null {
+    const action = form.get("Action");
+    if (action === "BeginSignIn") return this.guarded(call, () => this.begin(call, form));
+    if (action === "FinishSignIn") return this.guarded(call, () => this.finish(call, form));
+    if (action !== "ListIssuers") return null;
+    const shown = issuersOf(call).filter(isForConsole);
+    return Promise.resolve({ issuers: shown.map(({ name, label }) => ({ name, label })) });
+  }
+
+  private async guarded<T>(call: S3Call, work: () => Promise<T>): Promise<T> {
+    const { deps } = this;
+    try {
+      if (!this.signIns.allows(deps.monotonicMs())) throw new S3Error("Throttling");
+      await toPromise(readBarrier(call.services.table.deps));
+      return await work();
+    } catch (error) {
+      if (error instanceof S3Error && this.logged.allows(deps.monotonicMs())) {
+        const reason = error instanceof ProviderFailure ? error.reason : error.message;
+        deps.warn("sign-in refused", { reason, code: error.code, client: call.request.address });
+      }
+      throw error;
+    }
+  }
+
+  private issuerIn(call: S3Call, form: Form): Issuer {
+    const name = form.get("Issuer");
+    const issuer = issuersOf(call).find((each) => each.name === name && isForConsole(each));
+    if (issuer !== undefined) return issuer;
+    throw new S3Error("InvalidArgument", `The console has no issuer ${quoted(name)}.`);
+  }
+
+  private async begin(call: S3Call, form: Form): Promise<object> {
+    const issuer = this.issuerIn(call, form);
+    const [verifier, state] = [call.services.random(32).toHex(), call.services.random(16).toHex()];
+    const pending = { redirectUri: form.get("RedirectUri") ?? "", verifier, state };
+    const url = await authorizationUrl(this.providerOf(issuer), issuer, pending);
+    return { url, verifier, state };
+  }
+
+  /** Ends a sign-in in the console, where a person has what the claim names, and every role that admits them. */
+  private async finish(call: S3Call, form: Form): Promise<object> {
+    const issuer = this.issuerIn(call, form);
+    const field = (name: string): string => form.get(name) ?? "";
+    const { idToken, accessToken } = await redeemCode(this.providerOf(issuer), issuer, {
+      ...{ redirectUri: field("RedirectUri"), verifier: field("Verifier"), state: field("State") },
+      ...{ response: field("Response"), aheadMs: (await agreedTime(call)) - call.nowMs },
+    });
+    const verified = await this.verify(call, [issuer], idToken, accessToken);
+    const roles = call.services.table.deps
+      .read((rows) => namedRows(rows, issuerKeys.role(""), roleRow, ROLE_COUNT_MAX))
+      .filter(([, role]) => role.issuer === issuer.name);
+    const terms = { seconds: CONSOLE_SECONDS, inlinePolicy: null };
+    const session = await this.issue(call, verified, { roles, usesClaim: true }, terms);
+    const { accessKey, secretKey, token: sessionToken, expiresMs, claims } = session;
+    const name = ["preferred_username", "email", "name", "sub"]
+      .map((each) => claims[each])
+      .find((each) => typeof each === "string" && each !== "");
+    return { accessKey, secretKey, sessionToken, expiresMs, name };
+  }
+
+  /** Finds the issuer that accepts a token. None waits for the provider of another. */
+  private async verify(
+    call: S3Call,
+    issuers: readonly Issuer[],
+    token: string,
+    accessToken: string | undefined,
+  ): Promise<Pick<WebSession, "issuer" | "claims">> {
+    if (token.length > TOKEN_LENGTH_MAX)
+      throw new S3Error("InvalidIdentityToken", `The token has over ${TOKEN_LENGTH_MAX} bytes.`);
+    const [{ iss }, nowMs] = [unverifiedClaimsOf(token), await agreedTime(call)];
+    const named = issuers.filter((each) => this.providerOf(each).known?.metadata.issuer === iss);
+    const attempts = (named.length > 0 && iss ? named : issuers).map(async (issuer) => ({
+      issuer,
+      claims: await this.providerOf(issuer).verify(issuer, token, nowMs),
+    }));
+    const { issuer, claims } = await Promise.any(attempts).catch(({ errors }: AggregateError) =>
+      Promise.reject(errors.toSorted((a, b) => rankOf(a) - rankOf(b))[0]),
+    );
+    if (!issuer.usesUserinfo) return { issuer, claims };
+    const provider = this.providerOf(issuer);
+    return { issuer, claims: await withUserinfo(provider, issuer, claims, accessToken) };
+  }
+
+  private async issue(
+    call: S3Call,
+    { issuer, claims }: Pick<WebSession, "issuer" | "claims">,
+    rights: Omit<WantedRights, "inlinePolicy">,
+    { seconds, inlinePolicy }: SessionTerms,
+  ): Promise<WebSession> {
+    const { services } = call;
+    const nowMs = await agreedTime(call);
+    const nowS = Math.floor(nowMs / 1_000);
+    const asked = seconds ?? Math.max(SESSION_SECONDS.usual, Math.floor(claims.exp) - nowS);
+    const expiresMs = (nowS + Math.min(asked, issuer.sessionSecondsMax)) * 1_000;
+    const parent = authorOf(issuer.name, claims.sub);
+    const [issued, key] = services.table.deps.read((rows) => {
+      const web = admit(rows, issuer, claims, { ...rights, inlinePolicy });
+      const session = { parent, generation: 0, expiresMs, policy: inlinePolicy, web };
+      const made = issueSession(services, issuer, session);
+      return [made, findKey(services.keyring, rows, made.accessKey, made.token)] as const;
+    });
+    call.caller = { ...ANONYMOUS, key };
+    call.agreedMs = nowMs;
+    // The issuer or the role may have changed while the token was checked.
+    if (key === null || accountEffect(call, "sts:AssumeRoleWithWebIdentity") === "deny")
+      throw new S3Error("AccessDenied", `${quoted(parent)} may not sign in.`);
+    return { ...issued, issuer, claims };
+  }
+}

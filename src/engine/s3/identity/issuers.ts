@@ -1,0 +1,192 @@
+/**
+ * The rules for changing issuers and roles, and for revoking a subject (docs/reference/sign-in.md).
+ */
+import { X509Certificate } from "node:crypto";
+import { utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { type IssuerSecrets, openIssuer } from "../api/auth/web-identity.ts";
+import { seal } from "../api/data/cipher.ts";
+import { ISSUERS_FORMAT } from "../metadata/format.ts";
+import {
+  AUTHORITY_BYTES_MAX,
+  BOUND_COUNT_MAX,
+  CLAIM_BYTES_MAX,
+  ISSUER_SECRET_BYTES_MAX,
+  type IssuerRow,
+  type RoleRow,
+  revocationIdOf,
+  SCOPE_COUNT_MAX,
+  SESSION_SECONDS,
+  URL_BYTES_MAX,
+} from "../metadata/issuers.ts";
+import { ATTACHED_COUNT_MAX } from "../metadata/schema.ts";
+import { isLine } from "./credentials.ts";
+import { type Change, checkCount, type Directory } from "./directory.ts";
+
+export const ISSUER_COUNT_MAX = 32;
+export const ROLE_COUNT_MAX = 1_000;
+const REVOCATION_COUNT_MAX = 10_000;
+
+type IssuerFields = Omit<IssuerRow, "sealed"> & Omit<IssuerSecrets, "secretKey">;
+export type IssuerChange = Change<IssuerFields & { isKubernetes: boolean }>;
+export type RoleChange = Change<Omit<RoleRow, "id">>;
+
+export const NEW_ISSUER: IssuerFields = {
+  ...{ url: null, keysUrl: null, authority: null, clientSecret: null, bearerToken: null },
+  ...{ audience: "", acceptsAzp: false, policyClaim: null, usesUserinfo: false },
+  ...{ sessionSecondsMax: 12 * 3_600, label: "", isHidden: false, scopes: [] },
+  isFromSettings: false,
+};
+export const NEW_ROLE: Omit<RoleRow, "id"> = {
+  ...{ issuer: "", policies: [], subjects: [], groups: [] },
+  ...{ isForEveryone: false, isFromSettings: false },
+};
+
+const usage = (text: string): EngineError => new EngineError("USAGE", text);
+
+/** The old fields, with those that a change defines in their place. */
+const changed = <T extends object>(old: T, change: Change<T>): T => ({
+  ...old,
+  ...Object.fromEntries(Object.entries(change).filter(([, value]) => value !== undefined)),
+});
+
+export const isIssuerOrRoleName = (name: string): boolean => /^[\w+=.@-]{1,64}$/.test(name);
+
+function checkName(what: string, name: string): void {
+  if (!isIssuerOrRoleName(name))
+    throw usage(`the name of ${what} has at most 64 letters, digits and any of _+=.@-`);
+}
+
+function checkLines(what: string, texts: readonly (string | null)[], bytesMax: number): void {
+  if (texts.some((text) => text !== null && !isLine(text, 1, bytesMax)))
+    throw usage(`${what} is one line of 1 to ${bytesMax} bytes`);
+}
+
+function checkUrl(text: string | null): void {
+  if (text === null) return;
+  checkLines("a provider's URL", [text], URL_BYTES_MAX);
+  const url = URL.parse(text);
+  if (url === null || !/^https?:$/.test(url.protocol) || url.username || url.password)
+    throw usage("a provider's URL begins with https:// or http://, and has no user or password");
+}
+
+function checkAuthority(pem: string | null): void {
+  if (pem === null) return;
+  if (utf8(pem).length > AUTHORITY_BYTES_MAX || pem.includes("PRIVATE KEY"))
+    throw usage(`an authority has only certificates, of up to ${AUTHORITY_BYTES_MAX} bytes in all`);
+  try {
+    new X509Certificate(pem);
+  } catch {
+    throw usage("the authority is not a certificate in PEM");
+  }
+}
+
+function checkIssuer(fields: IssuerFields): void {
+  const { audience, policyClaim, scopes, sessionSecondsMax: seconds } = fields;
+  checkUrl(fields.url);
+  checkUrl(fields.keysUrl);
+  checkAuthority(fields.authority);
+  if (audience === "") throw usage("an issuer needs an audience, which is Cairn's client ID there");
+  checkLines(
+    "an audience, a claim or a scope",
+    [audience, policyClaim, ...scopes],
+    CLAIM_BYTES_MAX,
+  );
+  checkCount("scopes", scopes.length, SCOPE_COUNT_MAX);
+  checkLines("a label", [fields.label], 128);
+  checkLines("a secret", [fields.clientSecret, fields.bearerToken], ISSUER_SECRET_BYTES_MAX);
+  const { min, max } = SESSION_SECONDS;
+  if (!(Number.isInteger(seconds) && seconds >= min && seconds <= max))
+    throw usage("the longest session lasts from 15 minutes to 365 days");
+}
+
+function existing<T>(what: string, name: string, row: T | null): T {
+  if (row !== null) return row;
+  throw new EngineError("NOT_FOUND", `there is no ${what} ${JSON.stringify(name.slice(0, 200))}`);
+}
+
+export const issuerNamed = (directory: Directory, name: string): IssuerRow =>
+  existing("issuer", name, directory.issuers.get(name));
+export const roleNamed = (directory: Directory, name: string): RoleRow =>
+  existing("role", name, directory.roles.get(name));
+
+/** Creates or changes an issuer. Its sessions end if it now trusts other tokens, or another claim. */
+export function setIssuer(
+  directory: Directory,
+  name: string,
+  { isKubernetes, ...change }: IssuerChange,
+): void {
+  checkName("an issuer", name);
+  const { keyring, random, issuers } = directory;
+  const row = issuers.get(name);
+  if (row === null) checkCount("issuers", issuers.size + 1, ISSUER_COUNT_MAX);
+  const old = row && openIssuer(keyring, name, row);
+  const given = changed<IssuerFields>(old ?? { ...NEW_ISSUER, ...row }, change);
+  const fields = { ...given, label: given.label || name };
+  if ((fields.url === null) !== (isKubernetes ?? (row?.url === null && fields.url === null)))
+    throw usage("an issuer has either a URL, or is the Kubernetes that the nodes run in");
+  checkIssuer(fields);
+  if (Bun.deepEquals(fields, old)) return;
+  const trusted = ["url", "keysUrl", "audience", "policyClaim"] as const;
+  const isSame = old !== null && trusted.every((each) => old[each] === fields[each]);
+  const { clientSecret, bearerToken } = fields;
+  const secretKey = isSame ? old.secretKey : random(32).toHex();
+  const plain = utf8(JSON.stringify({ secretKey, clientSecret, bearerToken }));
+  issuers.set(name, { ...fields, sealed: seal(keyring.sealingKey("issuer"), name, plain, random) });
+  directory.format = ISSUERS_FORMAT;
+}
+
+/** Deletes an issuer with its roles. */
+export function deleteIssuer(directory: Directory, name: string): void {
+  directory.issuers.set(name, null);
+  for (const [role, { issuer }] of directory.roles.entries())
+    if (issuer === name) directory.roles.set(role, null);
+}
+
+/** Seals the issuers' secrets with the present cluster secret. */
+export function resealIssuers({ issuers, keyring, random }: Directory): void {
+  for (const [name, row] of issuers.entries()) {
+    const sealed = keyring.resealed("issuer", name, row.sealed, random);
+    if (sealed !== null) issuers.set(name, { ...row, sealed });
+  }
+}
+
+export function setRole(directory: Directory, name: string, change: RoleChange): void {
+  checkName("a role", name);
+  const old = directory.roles.get(name);
+  if (old === null) checkCount("roles", directory.roles.size + 1, ROLE_COUNT_MAX);
+  const role = changed<Omit<RoleRow, "id">>(old ?? NEW_ROLE, change);
+  const { issuer, policies, subjects, groups } = role;
+  if (issuer === "" || policies.length === 0) throw usage("a role needs an issuer and a policy");
+  issuerNamed(directory, issuer);
+  checkCount("policies for a role", policies.length, ATTACHED_COUNT_MAX);
+  checkLines("the name of a policy", policies, 128);
+  // Settings are applied at the start, before a script has created their policies.
+  if (!role.isFromSettings) for (const policy of policies) directory.policyText(policy);
+  const bound = [...subjects, ...groups];
+  checkLines("a subject or a group", bound, CLAIM_BYTES_MAX);
+  checkCount("subjects and groups for a role", bound.length, BOUND_COUNT_MAX);
+  if (bound.some((each) => each.includes("*")))
+    throw usage("a role names exact subjects and groups, without wildcards");
+  if (bound.length > 0 === role.isForEveryone)
+    throw usage("a role is either for some subjects and groups, or for everyone of its issuer");
+  const id = old?.issuer === issuer ? old.id : directory.random(8).toHex();
+  directory.roles.set(name, { ...role, id });
+}
+
+/** Ends a subject's sessions, and refuses the tokens that it has got so far. */
+export function revokeSubject(directory: Directory, issuer: string, subject: string): void {
+  issuerNamed(directory, issuer);
+  checkLines("a subject", [subject], CLAIM_BYTES_MAX);
+  const { revocations, agreedMs } = directory;
+  if (agreedMs === null)
+    throw new EngineError("NOT_READY", "a revocation needs a time on which most nodes agree");
+  const isOver = ([, { revokedMs }]: [string, { revokedMs: number }]): boolean =>
+    revokedMs + SESSION_SECONDS.max * 1_000 < agreedMs;
+  const [outlived] = revocations.entries().find(isOver) ?? [];
+  if (outlived !== undefined) revocations.set(outlived, null);
+  const id = revocationIdOf(issuer, subject);
+  const old = revocations.get(id);
+  if (old === null) checkCount("revoked subjects", revocations.size + 1, REVOCATION_COUNT_MAX);
+  revocations.set(id, { revokedMs: Math.max(agreedMs, (old?.revokedMs ?? 0) + 1) });
+}

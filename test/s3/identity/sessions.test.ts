@@ -1,0 +1,274 @@
+/** What a provider's session may do, and what ends it. */
+// biome-ignore-all lint/suspicious/noTemplateCurlyInString: a policy's variables
+import { expect, test } from "bun:test";
+import fixture from "../../../fixtures/formats/s3-v7-issuers/rows.json";
+import { openIdFromVariables } from "../../../src/engine/node/join/minio-openid.ts";
+import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
+import { formatOfPolicy } from "../../../src/engine/s3/api/access/named-policy.ts";
+import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
+import { resealIssuers, revokeSubject } from "../../../src/engine/s3/identity/issuers.ts";
+import { applySettings, deleteDropped } from "../../../src/engine/s3/identity/settings.ts";
+import { randomBytes } from "../cluster.ts";
+import { policy, statement } from "./bench.ts";
+import { SignInBench } from "./sign-in-bench.ts";
+
+const ENDED = "InvalidAccessKeyId";
+const HOME = policy(statement("Allow", "s3:*", "docs/${jwt:preferred_username}/*"));
+const role = (name: string) => ({ RoleArn: `arn:aws:iam::000000000000:role/${name}` });
+
+test("a claim fills a variable as text, and a missing or empty one matches nothing", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  await bench.declare({ policies: { home: HOME } });
+  const paths = ["ada/k", "%2A/k", "/k", "%24%7Bjwt%3Apreferred_username%7D/k"];
+  const lines = paths.map((path) => `GET /docs/${path}`);
+  const keysOf = (name) => bench.keys(maker.token({ policy: "x, home", preferred_username: name }));
+  const foldersOf = async (keys) =>
+    JSON.parse((await bench.send(keys, "GET", "/?cairn-grants")).text).folders;
+  expect(await bench.allows(await keysOf("ada"), ...lines)).toEqual([true, false, false, false]);
+  expect(await bench.allows(await keysOf("*"), ...lines)).toEqual([false, true, false, false]);
+  expect(await foldersOf(await keysOf("*"))).toEqual([{ bucket: "docs", prefix: "*/" }]);
+  for (const name of ["", undefined, ["ada"]]) {
+    expect(await bench.allows(await keysOf(name), ...lines)).toEqual(lines.map(() => false));
+    expect(await foldersOf(await keysOf(name))).toEqual([]);
+  }
+});
+
+test("no claim makes a token the root key or a local user", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  const own = policy(statement("Allow", "s3:*", "docs/${aws:username}/*"));
+  await bench.declare({ policies: { own }, users: { ada: { policies: ["own"] } } });
+  bench.bucketPolicy(
+    statement("Allow", "s3:DeleteObject", "docs/k", { Principal: { AWS: "ada" } }),
+  );
+  for (const sub of ["ada", bench.root.accessKey]) {
+    const keys = await bench.keys(maker.token({ policy: "own", sub, username: sub }));
+    const lines = ["GET /docs/ada/k", "DELETE /docs/k", "GET /minio/admin/v3/groups"];
+    expect(await bench.allows(keys, ...lines)).toEqual([false, false, false]);
+    expect((await bench.sts(keys)).code).toBe("AccessDenied");
+  }
+});
+
+test("a role admits only its own issuer's subjects and groups, and only when it is named", async () => {
+  const bench = new SignInBench();
+  const [maker, other] = [await bench.issuer(), await bench.issuer("other")];
+  const reads = { issuer: "corp", policies: ["readonly"] };
+  await bench.declare({
+    roles: {
+      some: { ...reads, subjects: ["ada"], groups: ["staff"] },
+      all: { ...reads, isForEveryone: true },
+    },
+  });
+  const code = async (token, form) => (await bench.exchange(token, form)).code;
+  expect(await code(maker.token({ sub: "bob", groups: ["staff"] }), role("some"))).toBe("ok");
+  expect(await code(maker.token({ sub: "bob", policy: "readonly" }), role("some"))).toBe(
+    "AccessDenied",
+  );
+  expect(await code(other.token(), role("some"))).toBe("InvalidIdentityToken");
+  expect(await code(maker.token(), {})).toBe("AccessDenied");
+  expect(await code(maker.token({ sub: "bob" }), role("all"))).toBe("ok");
+  const keys = await bench.keys(maker.token({ policy: "readwrite" }), role("some"));
+  expect(await bench.allows(keys, "GET /docs/k", "DELETE /docs/k")).toEqual([true, false]);
+  expect(await code(other.token({ policy: "readonly" }), role("dummy"))).toBe("ok");
+});
+
+test("an inline policy narrows a session, and a Deny of signing in holds", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  const Policy = JSON.stringify(policy(statement("Allow", "s3:GetObject")));
+  const keys = await bench.keys(maker.token({ policy: "readwrite" }), { Policy });
+  expect(await bench.allows(keys, "GET /docs/k", "DELETE /docs/k")).toEqual([true, false]);
+  const Condition = { "ForAnyValue:StringEquals": { "jwt:groups": "guests" } };
+  const barred = policy({ Effect: "Deny", Action: "sts:AssumeRoleWithWebIdentity", Condition });
+  await bench.declare({ policies: { barred } });
+  const signIn = (groups) => bench.exchange(maker.token({ policy: ["barred"], groups }));
+  expect([(await signIn(["a"])).code, (await signIn(["a", "guests"])).code]).toEqual([
+    "ok",
+    "AccessDenied",
+  ]);
+});
+
+test("a session ends with its expiry, its issuer, its role, its binding or one of its policies", async () => {
+  const issuer = { url: "https://corp.test", audience: "cairn", policyClaim: "policy" };
+  const staff = { issuer: "corp", policies: ["readonly"], groups: ["staff"] };
+  for (const [form, ...changes] of [
+    [{}, { issuers: { corp: null } }],
+    [{}, { issuers: { corp: null } }, { issuers: { corp: issuer } }],
+    [{}, { issuers: { corp: { audience: "new" } } }],
+    [{}, { policies: { denies: null } }],
+    [role("staff"), { roles: { staff: null } }, { roles: { staff } }],
+    [role("staff"), { roles: { staff: { groups: ["board"] } } }],
+  ]) {
+    const bench = new SignInBench();
+    const maker = await bench.issuer();
+    const denies = policy(statement("Deny", "s3:DeleteObject"));
+    await bench.declare({ policies: { denies }, roles: { staff } });
+    const keys = await bench.keys(
+      maker.token({ policy: "readwrite,denies", groups: "staff" }),
+      form,
+    );
+    await bench.declare({ issuers: { corp: { label: "Corp" } } });
+    expect(await bench.code(keys)).toBe("NoSuchKey");
+    bench.aheadMs = 3_601_000;
+    expect(await bench.code(keys)).toBe("ExpiredToken");
+    bench.aheadMs = 0;
+    for (const change of changes) await bench.declare(change);
+    expect([changes, await bench.code(keys)]).toEqual([changes, ENDED]);
+  }
+});
+
+test("the leader refuses a write for a deleted issuer's subject", async () => {
+  const bench = new SignInBench();
+  await bench.issuer();
+  const by = `corp/${"s".repeat(400)}`;
+  expect(bench.master.put("k", { by }).error).toBe("");
+  await bench.declare({ issuers: { corp: null } });
+  expect(bench.master.put("k", { by }).error).toBe(ENDED);
+});
+
+test("a revocation ends one subject's sessions and old tokens, and a newer token signs in again", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  const old = await maker.token({ policy: "readonly" });
+  const bob = await bench.keys(maker.token({ policy: "readonly", sub: "bob" }));
+  const first = await bench.keys(old);
+  const revoke = () => bench.edit((directory) => revokeSubject(directory, "corp", "ada"));
+  await revoke();
+  expect([await bench.code(first), await bench.code(bob)]).toEqual([ENDED, "NoSuchKey"]);
+  expect((await bench.exchange(old)).code).toBe("AccessDenied");
+  const iat = Math.floor(Date.now() / 1_000) + 2;
+  const second = await bench.keys(maker.token({ policy: "readonly", iat }));
+  expect(await bench.code(second)).toBe("NoSuchKey");
+  await revoke();
+  expect([await bench.code(first), await bench.code(second)]).toEqual([ENDED, ENDED]);
+});
+
+test("long claims stay out of a session, which ends once a policy names them", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  await bench.declare({ policies: { home: HOME } });
+  const groups = Array.from({ length: 300 }, () => crypto.randomUUID());
+  const token = await maker.token({ policy: "home", preferred_username: "ada", groups });
+  const keys = await bench.keys(token);
+  expect(keys.token.length).toBeLessThan(1_000);
+  expect(await bench.code(keys, "GET /docs/ada/k")).toBe("NoSuchKey");
+  const Condition = { "ForAnyValue:StringEquals": { "aws:groups": groups[0] } };
+  const home = policy(...HOME.Statement, statement("Deny", "s3:*", "*", { Condition }));
+  await bench.declare({ policies: { home } });
+  expect(await bench.code(keys, "GET /docs/ada/k")).toBe(ENDED);
+  expect((await bench.exchange(token)).code).toBe("PackedPolicyTooLarge");
+});
+
+test("a session lasts an hour or as long as its token, and never longer than its issuer allows", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  const hoursOf = async (tokenHours: number, form = {}) => {
+    const exp = Math.floor(Date.now() / 1_000 + tokenHours * 3_600);
+    const { text } = await bench.exchange(maker.token({ policy: "readonly", exp }), form);
+    return Math.round((Date.parse(/<Expiration>(.*?)</.exec(text)[1]) - Date.now()) / 3_600_000);
+  };
+  expect([await hoursOf(0.1), await hoursOf(5), await hoursOf(99)]).toEqual([1, 5, 12]);
+  expect(await hoursOf(5, { DurationSeconds: "7200" })).toBe(2);
+});
+
+test("after a rotation, the old cluster secret opens no issuer, and its sessions go on", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer("corp", { clientSecret: "a-client-secret" });
+  const keys = await bench.keys(maker.token({ policy: "readonly" }));
+  const rows = [...bench.master.storedRows()].map(({ value }) => Buffer.from(value));
+  expect(Buffer.concat(rows).includes("a-client-secret")).toBe(false);
+  const old = bench.keyring;
+  bench.keyring = new Keyring(randomBytes(32), [old.secret]);
+  await bench.edit(resealIssuers);
+  expect(await bench.code(keys)).toBe("NoSuchKey");
+  bench.keyring = new Keyring(old.secret);
+  expect(await bench.code(keys)).toBe(ENDED);
+});
+
+test("a malformed issuer or role is refused, and so is the deletion of a role's policy", async () => {
+  const bench = new SignInBench();
+  await bench.issuer();
+  const issuer = { url: "https://id.test", audience: "cairn" };
+  const staff = { issuer: "corp", policies: ["home"], groups: ["staff"] };
+  await bench.declare({ policies: { home: HOME }, roles: { staff } });
+  for (const [change, word] of [
+    [{ issuers: { "a/b": issuer } }, "name"],
+    [{ issuers: { a: { ...issuer, url: "file:///etc/passwd" } } }, "https://"],
+    [{ issuers: { a: { ...issuer, url: "https://u:p@id.test" } } }, "password"],
+    [{ issuers: { a: { audience: "cairn" } } }, "either a URL"],
+    [{ issuers: { a: { url: issuer.url } } }, "needs an audience"],
+    [{ issuers: { a: { ...issuer, authority: "text" } } }, "not a certificate"],
+    [{ issuers: { a: { ...issuer, sessionSecondsMax: 1 } } }, "15 minutes"],
+    [{ roles: { a: { ...staff, issuer: "typo" } } }, "no issuer"],
+    [{ roles: { a: { ...staff, policies: ["typo"] } } }, "no policy"],
+    [{ roles: { a: { ...staff, groups: [] } } }, "either for some"],
+    [{ roles: { a: { ...staff, isForEveryone: true } } }, "either for some"],
+    [{ roles: { a: { ...staff, subjects: ["system:serviceaccount:*"] } } }, "wildcards"],
+    [{ policies: { home: null } }, "the role staff still has"],
+  ])
+    await expect(bench.declare(change)).rejects.toThrow(word);
+});
+
+test("an Allow of only kms: actions is accepted, and needs format 7, as a claim does", async () => {
+  const Condition = { StringLike: { "kms:ViaService": "s3.*.amazonaws.com" } };
+  const kms = { Effect: "Allow", Action: ["kms:Decrypt"], Resource: "*", Condition };
+  const formats = [policy(kms), HOME, policy({ Effect: "Allow", Action: "kms:*" })];
+  expect(formats.map((each) => formatOfPolicy(JSON.stringify(each)))).toEqual([7, 7, 6]);
+  const bench = new SignInBench();
+  const keys = await bench.assume(bench.root, policy(statement("Allow", "s3:GetObject"), kms));
+  expect(await bench.allows(keys, "GET /docs/k", "DELETE /docs/k")).toEqual([true, false]);
+  for (const fault of [{ Effect: "Deny" }, { Action: ["kms:Decrypt", "s3:GetObject"] }])
+    await expect(bench.user("u", { ...kms, ...fault })).rejects.toThrow("kms:Decrypt");
+});
+
+test("MinIO's variables give its claim and its role's ARN, and a provider ends with them", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer("corp", { policyClaim: null });
+  const variables = {
+    CONFIG_URL: `${maker.url}/.well-known/openid-configuration`,
+    CLIENT_ID: "cairn",
+    CONFIG_URL_APPS: maker.url,
+    CLIENT_ID_APPS: "minio-client-app",
+    ROLE_POLICY_APPS: "later",
+    ENABLE_OLD: "off",
+    CLIENT_ID_OLD: "old",
+  };
+  const named = Object.entries(variables).map(([name, it]) => [
+    `MINIO_IDENTITY_OPENID_${name}`,
+    it,
+  ]);
+  const declaration = openIdFromVariables(Object.fromEntries(named));
+  expect(Object.keys(declaration.issuers)).toEqual(["openid", "openid-apps"]);
+  await bench.edit((directory) => applySettings(directory, declaration));
+  const keys = await bench.keys(maker.token({ policy: "readonly" }));
+  const form = { RoleArn: "arn:minio:iam:::role/nOybJqMNzNmroqEKq5D0EUsRZw0" };
+  const ofApp = await maker.token({ aud: "minio-client-app" });
+  expect((await bench.exchange(ofApp, form)).text).toContain("missing policy later");
+  await bench.declare({ policies: { later: HOME } });
+  expect((await bench.exchange(ofApp, form)).code).toBe("ok");
+  await bench.edit((directory) => applySettings(directory, declaration));
+  expect(await bench.code(keys)).toBe("NoSuchKey");
+  const left = await bench.edit((directory) => {
+    deleteDropped(directory, {});
+    return [directory.issuers, directory.roles].map((rows) => rows.entries().map(([name]) => name));
+  });
+  expect([left, await bench.code(keys)]).toEqual([[["corp"], []], ENDED]);
+  expect(() => openIdFromVariables({ MINIO_IDENTITY_OPENID_CLIENT_ID: "x" })).toThrow("CONFIG_URL");
+});
+
+test("format 7 of S3: an issuer, a role, a revocation and their sessions read as they were written", async () => {
+  const bench = new SignInBench();
+  bench.keyring = new Keyring(Uint8Array.fromHex(fixture.secret));
+  bench.aheadMs = fixture.timeMs - Date.now();
+  const ops = fixture.rows.map(([key, value]) => ({
+    op: "put",
+    key: Uint8Array.fromHex(key),
+    value: Uint8Array.fromHex(value),
+  }));
+  addToOverlay(bench.master.layer, 0, ops);
+  const lines = ["GET /docs/k", "DELETE /docs/ada/k"];
+  expect(await bench.allows(fixture.ofClaim, ...lines)).toEqual([false, true]);
+  expect(await bench.allows(fixture.ofRole, ...lines)).toEqual([true, false]);
+  expect(await bench.code(fixture.revoked)).toBe(ENDED);
+});
