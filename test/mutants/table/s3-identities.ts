@@ -10,6 +10,10 @@ const inFile =
   });
 const [rights, directory, adminApi] = ["rights", "directory", "admin-api"].map(inFile);
 
+const [accounts, tokens, sessions] = ["accounts", "tokens", "sessions"].map(inFile);
+
+const WRONG = "a token with a wrong issuer";
+const SESSION_ENDS = "a session ends with its expiry";
 const ENDS = "a disabled user ends its derived keys";
 const NO_MORE = "a derived key has no more than its parent";
 const EXPIRE = "expire by the voters";
@@ -112,4 +116,46 @@ export const identityMutants: readonly Mutant[] = [
     "false",
   ]),
   directory("named-row-erased", "not given out again", ["!this.allowedIn.has(name)", "true"]),
+  accounts("narrowed-root-stays-root", "grants were narrowed", [
+    "row?.grants.includes(ALL_RIGHTS) === true",
+    "true",
+  ]),
+  accounts("live-account-makes-room", "expired first", ["(this.agreedMs ?? -1)", "this.nowMs"]),
+  adminApi("disabling-not-denied", "a Deny of disabling", [
+    'accountEffect(call, action) === "deny"',
+    "false",
+  ]),
+  tokens("any-issuer", WRONG, ["iss !== metadata.issuer", "false"]),
+  tokens("any-audience", WRONG, ["![aud].flat().includes(audience)", "false"]),
+  tokens("azp-always-counts", WRONG, ["!(«acceptsAzp» && azp", "true"]),
+  tokens("expiry-tolerated", WRONG, ["exp * 1_000 <= nowMs", "false"]),
+  tokens("withdrawn-key-stays", "a withdrawn key ends", ["return «isFresh» ? known", "true"]),
+  tokens("bearer-sent-anywhere", "a bearer token goes only", [
+    'origins.includes(URL.parse(url)?.origin ?? "none")',
+    "true",
+  ]),
+  tokens("keys-over-http", "a bearer token goes only", ['access.url.startsWith("http:")', "true"]),
+  sessions("claim-is-wildcard", "fills a variable as text", [
+    "?.replace(/[*?]/g, «literalOf»)",
+    "String",
+  ]),
+  sessions("empty-claim-matches", "fills a variable as text", ["literalOf) || «NO_MATCH»", '""']),
+  sessions("role-of-other-issuer", "a role admits only", ["null : «name === role.issuer»", "true"]),
+  sessions("issuer-revives-session", SESSION_ENDS, [
+    "issuerIdOf(issuer) !== web.issuerId",
+    "false",
+  ]),
+  sessions("role-revives-session", SESSION_ENDS, ["role?.id !== id", "role === null"]),
+  sessions("unbound-subject-stays", SESSION_ENDS, ["!admits(role, web.subject, groups)", "false"]),
+  sessions("lost-deny-ignored", SESSION_ENDS, ['texts.includes("")', "false"]),
+  sessions("omitted-claim-ignored", "long claims stay out", [
+    "web.omitted.some((name) => namesClaim(texts, name))",
+    "false",
+  ]),
+  sessions("revoked-session-stays", "a revocation ends", ["revokedMs !== web.revokedMs", "false"]),
+  sessions("revoked-token-works", "a revocation ends", ["iat * 1_000 <= revokedMs", "false"]),
+  sessions("leader-takes-deleted-issuer", "the leader refuses", [
+    "!rows.has(issuerKeys.issuer(issuer))",
+    "false",
+  ]),
 ];
