@@ -68,7 +68,8 @@ export async function trySettings(service: ServiceSettings): Promise<Trial> {
   const usual = wantsConsole(options, settings) ? consoleAddress(node) : undefined;
   const console = node.listen.console ?? usual;
   const ports = Object.values({ ...node.listen, console }).filter((each) => each != null);
-  return { node, trust: new Trust(node, variables), ports, console };
+  const trust = Object.assign(new Trust(node, variables), { isNode: true });
+  return { node, trust, ports, console };
 }
 
 /** Checks that the directory's owner can read these files. Throws BAD_OPTION. */

@@ -35,7 +35,7 @@ export type ClusterAccess = Partial<NodeTokens> & {
     | null;
   /** The file of an authority that the user has named in an option. It goes before CAIRN_CA. */
   readonly givenCa?: string | undefined;
-  /** The cluster's members, if the caller is on the machine of one. It then needs no proxy to reach them. */
+  /** The cluster's members, if the caller is on the machine of one. It can then reach them without a proxy. */
   readonly members?: readonly unknown[];
 };
 
@@ -53,6 +53,8 @@ type ClientTls = Identity & {
 export class Trust {
   access: ClusterAccess;
   hints: AccessHints = {};
+  /** Whether the caller is a node, which never uses a proxy to reach the other members. */
+  isNode = false;
   /** The fingerprint that requests carry, so that other clusters reject them. */
   expectedCluster: string | null = null;
   private readonly variables: Variables;
@@ -208,7 +210,7 @@ export class Trust {
 const nodeTrusts = new WeakMap<ClusterAccess, Trust>();
 /** The trust with which a node calls the other members. */
 export const trustOfNode = (node: ClusterAccess): Trust =>
-  nodeTrusts.getOrInsertComputed(node, () => new Trust(node));
+  nodeTrusts.getOrInsertComputed(node, () => Object.assign(new Trust(node), { isNode: true }));
 
 const withAnchors = (ca: string | null): Pick<ClientTls, "ca" | "allowPartialTrustChain"> =>
   ca === null ? {} : { ca, allowPartialTrustChain: true };

@@ -126,7 +126,8 @@ async function fetchOnce(url: string, given: NodeRequest, trust: Trust): Promise
   const isSecure = url.startsWith("https:");
   // A proxy can read plain HTTP. It cannot read TLS, for which it only opens a tunnel.
   const showsToken = !isSecure && (relayed !== null || "authorization" in headers);
-  const isDirect = given.proxy === false || showsToken || trust.isMember || isOnLoopback(url);
+  const isNear = trust.isNode || (trust.isMember && !isSecure) || isOnLoopback(url);
+  const isDirect = given.proxy === false || showsToken || isNear;
   const init = {
     ...given,
     ...(added !== null && { headers }),
@@ -148,6 +149,9 @@ async function fetchOnce(url: string, given: NodeRequest, trust: Trust): Promise
       ? await serverTimeOf(url, await unverified(), isDirect)
       : null;
     const proxy = isDirect ? null : proxyVariableFor(url);
+    // Nothing was sent, and a member's machine needs no proxy to reach the others.
+    if (proxy !== null && trust.isMember && failureAtProxy(proxy, cause) !== cause)
+      return fetchOnce(url, { ...given, proxy: false }, trust);
     if (proxy === null) await recheckRefusal(url, cause, init.signal);
     throw (
       tlsTrustError(url, cause, trust, timeMs) ??
