@@ -17,7 +17,7 @@ import type { VerbFailure } from "../world/trace.ts";
 import { type Area, type RunningSim, runVerb, type Verb } from "./area.ts";
 import { Breakpoints, breakVerb } from "./breaks.ts";
 import { expandCommand, startsWithName } from "./commands.ts";
-import { diagramVerb } from "./diagram.ts";
+import { diagramVerb } from "./diagram/verb.ts";
 import { printCalls, type VerbCall } from "./grammar.ts";
 import { forEachNode, inOwnVerbs, type NodesOfWord } from "./node-lists.ts";
 import { runVerbs } from "./run-verb.ts";

@@ -1,21 +1,21 @@
 /**
  * The verb `diagram`: the recent messages as a sequence diagram, with one lane for each node and
  * time running down. A message is drawn when it arrives or is lost. Marks and crashes between the
- * messages are notes on their node's lane. `diagram-svg.ts` draws the same rows as a picture, and
- * `diagram-page.ts` writes a page that also shows what each event did.
+ * messages are notes on their node's lane. `svg.ts` draws the same rows as a picture, and
+ * `page.ts` writes a page that also shows what each event did.
  */
-import { EngineError } from "../../base/errors.ts";
-import { REGISTER } from "../../base/ids.ts";
-import { cutText } from "../inspect/fold.ts";
-import { type CausalLog, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
-import { isRoutineMessage } from "../world/fold.ts";
-import { isNeverHidden } from "../world/trace.ts";
-import type { Verb } from "./area.ts";
-import { isPeriodic } from "./cause-of.ts";
-import { pageOf } from "./diagram-page.ts";
-import { type DiagramRow, svgOf } from "./diagram-svg.ts";
-import type { SessionSim } from "./session-access.ts";
-import { eventPrefixFormatter, MESSAGE_LINE, plainText } from "./why.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { REGISTER } from "../../../base/ids.ts";
+import { cutText } from "../../inspect/fold.ts";
+import { type CausalLog, NO_CAUSE, type TracedEvent } from "../../world/causes.ts";
+import { isRoutineMessage } from "../../world/fold.ts";
+import { isNeverHidden } from "../../world/trace.ts";
+import type { Verb } from "../area.ts";
+import { isPeriodic } from "../cause-of.ts";
+import type { SessionSim } from "../session-access.ts";
+import { eventPrefixFormatter, MESSAGE_LINE, plainText } from "../why.ts";
+import { pageOf } from "./page.ts";
+import { type DiagramRow, svgOf } from "./svg.ts";
 
 const ROWS_SHOWN = 20;
 const ROWS_MAX = 1_000;

@@ -2,18 +2,18 @@
  * Writes a run as one HTML file: the script and styles of `page/run`, and the rows of the diagram with
  * what `show` says about each. The file loads nothing, and all of the run's text is JSON in it.
  */
-import { utf8 } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
-import type { Detail, PageEvent, RunPage } from "../../base/run-page.ts";
-import { pluralized } from "../../base/text.ts";
-import { cutText } from "../inspect/fold.ts";
-import { type EventReport, reportEvents } from "../inspect/reports.ts";
-import { timerText } from "../inspect/timer-names.ts";
-import type { CausalLog } from "../world/causes.ts";
-import { causeOf, isTimer, timerOf } from "./cause-of.ts";
-import type { DiagramRow } from "./diagram-svg.ts";
-import { historyOf, type SessionAccess } from "./session-access.ts";
-import { COMMAND_PREFIX, plainText } from "./why.ts";
+import { utf8 } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { Detail, PageEvent, RunPage } from "../../../base/run-page.ts";
+import { pluralized } from "../../../base/text.ts";
+import { cutText } from "../../inspect/fold.ts";
+import { type EventReport, reportEvents } from "../../inspect/reports.ts";
+import { timerText } from "../../inspect/timer-names.ts";
+import type { CausalLog } from "../../world/causes.ts";
+import { causeOf, isTimer, timerOf } from "../cause-of.ts";
+import { historyOf, type SessionAccess } from "../session-access.ts";
+import { COMMAND_PREFIX, plainText } from "../why.ts";
+import type { DiagramRow } from "./svg.ts";
 
 /** The most bytes that the events take. Beyond that, the oldest are left out. */
 const DATA_BYTES_MAX = 8 * 1_024 * 1_024;

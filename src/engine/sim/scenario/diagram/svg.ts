@@ -2,7 +2,7 @@
  * Draws a sequence diagram as a standalone SVG picture. It has its own background, so that it reads
  * on light and dark pages, and no script or external reference. All text is escaped.
  */
-import type { TracedEvent } from "../world/causes.ts";
+import type { TracedEvent } from "../../world/causes.ts";
 
 export type DiagramRow = {
   readonly event: TracedEvent;
