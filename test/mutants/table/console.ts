@@ -7,7 +7,7 @@ const OWN = "s3/api/own-operations";
 const PORT_TEST = "console/port";
 const OTHER_SITE = [PORT_TEST, "what another site could send"] as const;
 const ATTACHMENT = [PORT_TEST, "a sandboxed attachment"] as const;
-const KEY_ROUTES = [PORT_TEST, "only the routes for keys"] as const;
+const KEY_ROUTES = [PORT_TEST, "only the console's routes"] as const;
 const TOTALS = ["s3/rights", "does not get the totals"] as const;
 
 export const consoleMutants: readonly Mutant[] = [
@@ -51,6 +51,29 @@ export const consoleMutants: readonly Mutant[] = [
     name: "console.relays-every-admin-route",
     test: KEY_ROUTES,
     edits: [[ANSWER, "ADMIN_ROUTES.includes(path)", 'path.startsWith("/admin/")']],
+  },
+  {
+    name: "console.reports-to-any-key",
+    test: [PORT_TEST, "a key gets no report"],
+    edits: [[ANSWER, "check?.status === 204", "true"]],
+  },
+  {
+    name: "console.signs-in-at-any-path",
+    test: [PORT_TEST, "reaches no bucket"],
+    edits: [
+      [RELAY, '{ ...forGateway(request), method: "POST", target: "/" }', "forGateway(request)"],
+    ],
+  },
+  {
+    name: "console.opens-with-an-upgrade",
+    test: ["node/install/decisions", "only a new node gets the console"],
+    edits: [
+      [
+        "operations/install/choices",
+        'isSetUp(found) || named.includes("CAIRN_CONSOLE")',
+        'named.includes("CAIRN_CONSOLE")',
+      ],
+    ],
   },
   {
     name: "console.trusts-local-callers",

@@ -26,7 +26,10 @@ function foldersOf({ allows }: KeyIdentity): { bucket: string; prefix: string }[
   const patterns = allows
     .filter(({ actions }) => actions.has("GetObject") || actions.has("PutObject"))
     .flatMap(({ paths = [] }) => paths.filter((path) => !path.includes(NO_MATCH)));
-  const folders = patterns.map((pattern) => /^[^*?]*\//.exec(pattern)?.[0] ?? "");
+  // A wildcard in the bucket's name gives the bucket `*`, as in a grant.
+  const folders = patterns.map(
+    (pattern) => /^[^*?]*\//.exec(pattern)?.[0] ?? (/[*?]/.test(pattern) ? "*/" : ""),
+  );
   return [...new Set(folders.filter(Boolean).map(plainTextOf))].map((folder) => {
     const at = folder.indexOf("/");
     return { bucket: folder.slice(0, at), prefix: folder.slice(at + 1) };

@@ -1,0 +1,212 @@
+/** Users, groups, policies and health in Chromium. The tests run in order, and each continues where the last one ended. */
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import type { Page } from "playwright-core";
+import { signedHeaders } from "../../src/engine/console/api/sign.ts";
+import { killProcesses } from "../cluster/cluster.ts";
+import type { Keys } from "../s3/cluster.ts";
+import { ADMIN_TOKEN, BrowserBench, CHROMIUM } from "./browser-bench.ts";
+import { homePolicy, press, shows, workInOwnFolder } from "./steps.ts";
+
+const TEST_MS = 240_000;
+const ADA = { accessKey: "ada", secretKey: "the secret of ada" };
+const BOSS = { accessKey: "boss", secretKey: "the secret of boss" };
+const REPORTS = ["overview", "overview/findings", "status", "s3/status"];
+
+const live = new BrowserBench();
+let page: Page;
+const faults: string[] = [];
+
+const browserTest = (name: string, work: () => Promise<void>): void =>
+  test.skipIf(CHROMIUM === null)(`chromium: ${name}`, work, TEST_MS);
+const tabs = (): Promise<string[]> => page.locator("header nav a").allTextContents();
+const row = (name: string) =>
+  page.locator("tbody tr", { has: page.locator(`th bdi:text-is("${name}")`) });
+const box = (name: string) => page.getByLabel(name, { exact: true });
+
+async function open(tab: string): Promise<void> {
+  await page.locator("header").getByRole("link", { name: tab }).click();
+  await shows(page, "header [aria-current=true]", tab);
+}
+
+async function confirm(verb: string): Promise<void> {
+  await press(page.locator("dialog"), verb);
+  await page.locator("dialog").waitFor({ state: "detached" });
+}
+
+async function signIn(login: Keys | "admin token"): Promise<void> {
+  await page.goto("about:blank");
+  await page.goto(live.url);
+  if (login === "admin token") {
+    await press(page, "Use the admin token");
+    await page.getByLabel("Admin token").fill(ADMIN_TOKEN);
+  } else {
+    await page.getByLabel("Access key").fill(login.accessKey);
+    await page.getByLabel("Secret key").fill(login.secretKey);
+  }
+  await page.keyboard.press("Enter");
+  await page.locator("header").waitFor();
+}
+
+async function createUser({ accessKey, secretKey }: Keys, ...ticked: string[]): Promise<void> {
+  await press(page, "Create user");
+  await box("Name").fill(accessKey);
+  await page.getByLabel("Secret key").fill(secretKey);
+  for (const name of ticked) await box(name).check();
+}
+
+/** The statuses of admin routes on the console's port, for the request that the health page signs. */
+function statusesOf(keys: Keys, routes: readonly string[]): Promise<number[]> {
+  const headers = signedHeaders(keys, { path: "minio/admin/v3/cairn-health" }, Date.now());
+  const url = `${live.node("b").console}/admin`;
+  return Promise.all(
+    routes.map(async (each) => (await fetch(`${url}/${each}`, { headers })).status),
+  );
+}
+
+async function run(...words: string[]): Promise<string> {
+  const { status, stdout, stderr } = await live.run(...words);
+  expect(status, stderr).toBe(0);
+  return stdout;
+}
+
+beforeAll(async () => {
+  if (CHROMIUM === null) return;
+  await live.begin();
+  // A bucket of this name must not swallow the console's calls.
+  for (const bucket of ["home", "minio"]) await run("s3", "bucket", "create", bucket);
+  page = await live.browser.newPage();
+  page.setDefaultTimeout(60_000);
+  page.on("pageerror", (error) => faults.push(String(error)));
+}, TEST_MS);
+
+afterAll(() => (CHROMIUM === null ? undefined : live.end()), TEST_MS);
+
+browserTest(
+  "the admin token makes an administrator, and replaces no user by accident",
+  async () => {
+    await signIn("admin token");
+    await open("Users");
+    await createUser(BOSS, "consoleAdmin");
+    await confirm("Create");
+    await shows(row("boss"), "td", "consoleAdmin");
+    await createUser({ ...BOSS, secretKey: "another secret" });
+    await press(page.locator("dialog"), "Create");
+    await shows(page, "dialog [role=alert]", "The user boss exists already.");
+  },
+);
+
+browserTest("that user's key makes a policy, a group and a user", async () => {
+  await signIn(BOSS);
+  expect(await tabs()).toEqual("Buckets Keys Users Groups Policies Health Connect".split(" "));
+  await open("Policies");
+  await press(page, "Create policy");
+  await box("Name").fill("own-folder");
+  await page.getByLabel("Document").fill('{"Statement": [{"Effect": "Perhaps"}]}');
+  await press(page.locator("dialog"), "Create");
+  await page.locator("dialog [role=alert]").waitFor();
+  await page.getByLabel("Document").fill(homePolicy("aws:username"));
+  await confirm("Create");
+  await open("Groups");
+  await press(page, "Create group");
+  await box("Name").fill("staff");
+  await box("own-folder").check();
+  await confirm("Create");
+  await open("Users");
+  await createUser(ADA, "staff");
+  await confirm("Create");
+  await open("Groups");
+  await shows(row("staff"), "td", /^ada$/);
+  await shows(row("staff"), "td", "own-folder");
+});
+
+browserTest(
+  "a user with one folder lands there, and meets no refusal and no other tab",
+  async () => {
+    await signIn(ADA);
+    await workInOwnFolder(page, "ada");
+    expect(await tabs()).toEqual(["Buckets", "Keys", "Connect"]);
+    await page.goto(`${live.url}#view=users`);
+    await shows(page, "h1", "Buckets");
+    expect(await page.getByRole("alert").count()).toBe(0);
+  },
+);
+
+browserTest("a policy for all buckets opens the whole bucket beside that folder", async () => {
+  await run("s3", "policy", "attach", "readwrite", "--user", "ada");
+  await signIn(ADA);
+  await shows(page, "tbody", "minio");
+  expect((await page.locator("tbody a").allTextContents()).sort()).toEqual([
+    "home",
+    "home/ada/",
+    "minio",
+  ]);
+  await run("s3", "policy", "detach", "readwrite", "--user", "ada");
+});
+
+browserTest("health is for admin:ServerInfo, and a key reaches no other admin route", async () => {
+  const plain = JSON.parse(await run("s3", "key", "create", "--grant", "*:rwlda", "--json"));
+  for (const keys of [plain, ADA, { ...BOSS, secretKey: "wrong" }])
+    expect(await statusesOf(keys, REPORTS)).toEqual([403, 403, 403, 403]);
+  expect(await statusesOf(BOSS, REPORTS)).toEqual([200, 200, 200, 200]);
+  expect(await statusesOf(BOSS, ["s3/access", "s3/keys", "s3/usage"])).toEqual([403, 403, 403]);
+  await signIn(BOSS);
+  await open("Health");
+  await shows(page, "#nodes", "leader");
+  await shows(page, "#addresses", live.ready.log.vkey);
+});
+
+browserTest("an edit keeps what somebody else has attached meanwhile", async () => {
+  await open("Users");
+  await press(row("ada"), "Edit");
+  await run("s3", "policy", "attach", "writeonly", "--user", "ada");
+  await box("diagnostics").check();
+  await box("staff").uncheck();
+  await confirm("Save");
+  await shows(row("ada"), "td", "diagnostics, writeonly");
+  expect(await row("ada").textContent()).not.toContain("staff");
+  expect(await statusesOf(ADA, ["overview"])).toEqual([200]);
+  await press(row("ada"), "Disable");
+  await confirm("Disable");
+  await shows(row("ada"), ".badge", "disabled");
+  expect(await statusesOf(ADA, ["overview"])).toEqual([403]);
+  await press(row("ada"), "Enable");
+  await confirm("Enable");
+});
+
+browserTest("a deletion names the service accounts that end with it", async () => {
+  const { accessKey } = JSON.parse(await run("s3", "key", "create", "--parent", "ada", "--json"));
+  await signIn("admin token");
+  for (const tab of ["Keys", "Users"]) {
+    await open(tab);
+    await press(page.locator("tbody tr", { has: page.locator('th :text-is("ada")') }), "Delete");
+    await shows(page, "dialog", `These service accounts end with it: ${accessKey}.`);
+    await confirm(tab === "Keys" ? "Cancel" : "Delete");
+  }
+  await row("ada").waitFor({ state: "detached" });
+  await open("Groups");
+  await press(row("staff"), "Edit");
+  await box("boss").check();
+  await confirm("Save");
+  await shows(row("staff"), "td", "boss");
+  await press(row("staff"), "Delete");
+  await confirm("Delete");
+  await shows(page, ".empty", "none");
+  await open("Policies");
+  await press(row("own-folder"), "Delete");
+  await confirm("Delete");
+  await row("own-folder").waitFor({ state: "detached" });
+});
+
+browserTest("status names the console", async () => {
+  const { console } = live.node("a");
+  expect(await run("status")).toContain(`\nconsole: ${console}/\n`);
+});
+
+browserTest("the admin token signs in and sees the health without a quorum", async () => {
+  await killProcesses(...["a", "c"].map((id) => live.node(id).pid));
+  await signIn("admin token");
+  await open("Health");
+  await shows(page, "main > .row .badge", "unavailable");
+  expect(faults).toEqual([]);
+});
