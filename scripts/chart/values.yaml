@@ -32,8 +32,10 @@ tokens:
 s3:
   # A Secret with the keys `access-key` and `secret-key`.
   secretName: ""
-  # A Secret with the key `identities.yaml`, which declares users, groups and policies.
+  # A Secret with the key `identities.yaml`, which declares users, groups, policies, issuers and roles.
   identitiesSecretName: ""
+  # For example cairn. Pods can then sign in with a service account's token for this audience.
+  kubernetesAudience: ""
   # For example [uploads, "assets:public", "records:versioned:audited"].
   buckets: []
 

@@ -16,7 +16,7 @@ type Resource = Record<string, any>;
 const helmTest = test.skipIf(Bun.which("helm") === null);
 const EVERYTHING = [
   "tokens.admin=true,console.enabled=true,nbd.enabled=true,zones.enabled=true",
-  "s3.secretName=key,s3.identitiesSecretName=users,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
+  "s3.kubernetesAudience=cairn,s3.secretName=key,s3.identitiesSecretName=users,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
   "tls.secretName=tls,tls.clientCaPorts={admin,nbd},config.s3.gcGraceMs=604800000",
   "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,restore.enabled=true",
   "monitoring.podMonitor=true,monitoring.rules=true,monitoring.dashboard=true",
@@ -119,6 +119,17 @@ helmTest("a setting that is off is given as empty, so a rollback removes it (hel
       ...removed("clientCa", "clientCaPorts", "clientCertAuth"),
     },
   });
+});
+
+helmTest("only nodes that trust Kubernetes get a service account's token (helm)", async () => {
+  const [on, off] = [await render(EVERYTHING), await render("nodes=3")];
+  expect(variablesOf(on)["CAIRN_S3_KUBERNETES_AUDIENCE"]).toBe("cairn");
+  expect(podOf(on)["spec"].automountServiceAccountToken).toBe(true);
+  expect(podOf(off)["spec"].automountServiceAccountToken).toBe(false);
+  const others = JSON.stringify(on.filter(({ kind }) => kind !== "StatefulSet"));
+  expect(others.split('"automountServiceAccountToken":false')).toHaveLength(
+    others.split('"containers":').length,
+  );
 });
 
 helmTest(

@@ -5,14 +5,16 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { $ } from "bun";
 import { version } from "../../package.json";
 import { buildLastRelease, RELEASE_TREE } from "../../scripts/built-release.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { ContainerLab, canRunLab, LAB_NEEDS } from "./lab/container-lab.ts";
 import { LabNamespace } from "./lab/namespace.ts";
 import { defineMonitoringKinds, startPrometheus } from "./lab/prometheus.ts";
+import { buildReaderImage, READ } from "./lab/sdk-image.ts";
 import { WRITERS_SECRET, WRITERS_VALUES, Writers } from "./lab/writers.ts";
-import { headerLines, inlineCommand, manualBlock, notesLines } from "./manual-lines.ts";
+import { headerLines, inlineCommand, manualBlock, notesLines, podExample } from "./manual-lines.ts";
 
 const TEST_MS = 1_200_000;
 const IMAGE = "registry.example.com/cairn:1";
@@ -199,6 +201,54 @@ labTest(
       kubectl wait pods --all --for delete --timeout 3m`);
   },
 );
+
+labTest("a pod's AWS SDK reads its bucket with a projected token, and no other", async (space) => {
+  await using apps = await LabNamespace.create(lab);
+  await using others = await LabNamespace.create(lab);
+  const inLab = (text: string): string =>
+    text.replace(".storage.", `.${space.name}.`).replace(":apps:", `:${apps.name}:`);
+  await buildReaderImage(space, "registry.example.com/reports:1");
+  await space.must(`kubectl create secret generic key --from-literal=access-key=app --from-literal=secret-key=the-secret-key
+    ${INSTALL} --set 's3.secretName=key,s3.buckets={payroll}'`);
+  await space.settled();
+  await space.must(`echo ${$.escape(podExample("json", "reports/*"))} > reports.json
+    ${inLab(manualBlock("pods"))}`);
+  await space.settled();
+  expect(await runNotes(space)).toContain("kubernetes");
+  expect(JSON.parse(await space.cairn("s3 issuer list --json"))).toMatchObject({
+    iss: "https://lab",
+    problem: null,
+  });
+  const pod = $.escape(inLab(podExample("yaml", "kind: Pod")));
+  for (const each of [apps, others])
+    await each.must(`kubectl label namespace ${each.name} pod-security.kubernetes.io/enforce-
+      echo ${pod} | kubectl apply -f -
+      kubectl wait pod reports --for condition=Ready --timeout 3m`);
+  const read = (from: LabNamespace, path: string, variables = ""): Promise<string> =>
+    from.must(`kubectl exec reports -- env ${variables} ${READ} ${path}`);
+  await space.must(`for bucket in reports payroll; do
+      lab on m1 curl -sf ${SIGNING} -u app:the-secret-key -X PUT -d $bucket \\
+        cairn.${space.name}.svc.cluster.local:7105/$bucket/note
+    done`);
+
+  expect(await read(apps, "reports/note")).toBe("read reports");
+  expect(await read(apps, "payroll/note")).toStartWith("AccessDenied");
+  expect(await read(others, "reports/note")).toMatch(/^AccessDenied.*not bound to a role/);
+  const forKubernetes =
+    "AWS_WEB_IDENTITY_TOKEN_FILE=/run/secrets/kubernetes.io/serviceaccount/token";
+  expect(await read(apps, "reports/note", forKubernetes)).toMatch(
+    /^InvalidIdentityToken.*audience/,
+  );
+
+  const subjects = [`system:serviceaccount:${others.name}:reports`];
+  const roles = { readers: { issuer: "kubernetes", subjects, policies: ["readonly"] } };
+  await space.must(`kubectl create secret generic roles --from-literal=identities.yaml='${JSON.stringify({ roles })}'
+    ${UPGRADE} --set s3.identitiesSecretName=roles`);
+  await space.settled();
+  const asReader = "AWS_ROLE_ARN=arn:aws:iam::000000000000:role/readers";
+  expect(await read(others, "payroll/note", asReader)).toBe("read payroll");
+  expect(await read(apps, "payroll/note", asReader)).toStartWith("AccessDenied");
+});
 
 labTest("a pod that waits can be let go, and holds up no uninstall", async (space) => {
   await space.must(`${INSTALL} --set oneNodePerMachine=false`);

@@ -18,6 +18,7 @@ export const BLOCKS = {
   waits: "cairn doctor",
   backup: "backup.enabled=true",
   restore: "restore.enabled=true",
+  pods: "s3.kubernetesAudience",
 } as const;
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
@@ -36,6 +37,13 @@ export const manualBlock = (name: keyof typeof BLOCKS): string =>
   only(
     containerBlocks().filter((block) => block.includes(BLOCKS[name])),
     BLOCKS[name],
+  );
+
+/** The file in the manual's example of a pod that signs in, by words that only it has. */
+export const podExample = (language: string, words: string): string =>
+  only(
+    fencedBlocks(read("docs/sign-in.md"), language).filter((block) => block.includes(words)),
+    words,
   );
 
 /** The command in a sentence of the chart's reference that begins with these words. */

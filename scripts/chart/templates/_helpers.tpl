@@ -125,7 +125,6 @@ console: 7107
 
 {{/* The settings that the nodes' pods and the backup's share. */}}
 {{- define "cairn.pod" -}}
-automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true

@@ -47,6 +47,7 @@ spec:
         metadata:
           labels: {{- include "cairn.backupLabels" $ | nindent 12 }}
         spec:
+          automountServiceAccountToken: false
           {{- include "cairn.pod" $ | nindent 10 }}
           restartPolicy: Never
           initContainers:

@@ -15,6 +15,7 @@ spec:
   ttlSecondsAfterFinished: 3600
   template:
     spec:
+      automountServiceAccountToken: false
       {{- include "cairn.pod" . | nindent 6 }}
       restartPolicy: Never
       containers:

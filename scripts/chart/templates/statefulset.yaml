@@ -38,6 +38,10 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      {{- if .Values.s3.kubernetesAudience }}
+      # A node needs this token to fetch the keys with which Kubernetes signs the tokens of pods.
+      {{- end }}
+      automountServiceAccountToken: {{ not (empty .Values.s3.kubernetesAudience) }}
       {{- include "cairn.pod" . | nindent 6 }}
       # A week, for which preStop may wait until the cluster can do without the node.
       terminationGracePeriodSeconds: 604800
@@ -138,6 +142,7 @@ spec:
             {{ include "cairn.setting" (list "CAIRN_S3_ACCESS_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/access-key") }}
             {{ include "cairn.setting" (list "CAIRN_S3_SECRET_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/secret-key") }}
             {{ include "cairn.setting" (list "CAIRN_S3_IDENTITIES_FILE" .Values.s3.identitiesSecretName "/etc/cairn-identities/identities.yaml") }}
+            {{ include "cairn.setting" (list "CAIRN_S3_KUBERNETES_AUDIENCE" .Values.s3.kubernetesAudience .Values.s3.kubernetesAudience) }}
             {{ include "cairn.setting" (list "CAIRN_CONSOLE" .Values.console.enabled "1") }}
             - { name: CAIRN_S3_BUCKETS, value: {{ join "," .Values.s3.buckets | quote }} }
             - { name: CAIRN_DATA_DIRS, value: {{ join "," $dataDirs | quote }} }

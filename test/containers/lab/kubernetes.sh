@@ -3,10 +3,10 @@
 CERT=/run/lab/cert.pem
 KEY=/run/lab/key.pem
 
-# One certificate is the authority's, the API server's and every client's.
+# One certificate is the authority's, the API server's and every client's. Pods call the API server at 10.96.0.1.
 write_kubeconfig() {
   openssl req -x509 -newkey rsa:2048 -nodes -days 30 -keyout $KEY -out $CERT -subj /O=system:masters/CN=lab \
-    -addext "subjectAltName=IP:$WORKSTATION" 2> /dev/null
+    -addext "subjectAltName=IP:$WORKSTATION,IP:10.96.0.1" 2> /dev/null
   install -m 600 /dev/stdin "$KUBECONFIG" << END
 apiVersion: v1
 kind: Config
