@@ -5,7 +5,7 @@ import { eventually } from "../cluster/eventually.ts";
 
 export const [USER, PASSWORD] = ["campaign", "campaign-secret"];
 
-export async function startMinio(folder: string) {
+export async function startMinio(folder: string, variables: Record<string, string> = {}) {
   const [port] = await findFreePorts(1);
   const endpoint = `http://127.0.0.1:${port}`;
   await using closers = new AsyncDisposableStack();
@@ -21,6 +21,7 @@ export async function startMinio(folder: string) {
           MINIO_KMS_SECRET_KEY: `test:${"A".repeat(43)}=`,
           MINIO_UPDATE: "off",
           MINIO_BROWSER: "off",
+          ...variables,
         },
         stdout: "ignore",
       },

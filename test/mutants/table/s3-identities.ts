@@ -128,6 +128,11 @@ export const identityMutants: readonly Mutant[] = [
   tokens("any-issuer", WRONG, ["iss !== metadata.issuer", "false"]),
   tokens("any-audience", WRONG, ["![aud].flat().includes(audience)", "false"]),
   tokens("azp-always-counts", WRONG, ["!(«acceptsAzp» && azp", "true"]),
+  tokens("azp-without-audience", WRONG, ['typeof token["aud"] !== "string"', "false"]),
+  sessions("negated-set-accepted", "a negated operator with a set", [
+    "isNegated && set !== undefined",
+    "false",
+  ]),
   tokens("expiry-tolerated", WRONG, ["exp * 1_000 <= nowMs", "false"]),
   tokens("withdrawn-key-stays", "a withdrawn key ends", ["return «isFresh» ? known", "true"]),
   tokens("bearer-sent-anywhere", "a bearer token goes only", [

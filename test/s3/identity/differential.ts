@@ -47,8 +47,15 @@ const OF_PREFIX = [
   { StringNotLike: { "s3:prefix": "pub/*" } },
 ];
 
+/** What a policy's resources and conditions are drawn from. */
+const OF_USERS = {
+  paths: PATHS,
+  condition: (random) => (nextChance(random, 0.2) ? pickRandom(random, CONDITIONS) : undefined),
+  ofPrefix: (random) => pickRandom(random, OF_PREFIX),
+};
+
 /** MinIO cannot store an inline policy that has `NotAction`. */
-function randomPolicy(random, isNamed = false): object {
+export function randomPolicy(random, isNamed = false, parts = OF_USERS): object {
   const words = (text: string, prefix: string): string[] =>
     Array.from(
       { length: 1 + nextBelow(random, 3) },
@@ -57,7 +64,7 @@ function randomPolicy(random, isNamed = false): object {
   const statement = (at: number): object => {
     const Effect = at === 0 || nextChance(random, 0.65) ? "Allow" : "Deny";
     const resources = {
-      [nextChance(random, 0.1) ? "NotResource" : "Resource"]: words(PATHS, "arn:aws:s3:::"),
+      [nextChance(random, 0.1) ? "NotResource" : "Resource"]: words(parts.paths, "arn:aws:s3:::"),
     };
     if (nextChance(random, 0.07))
       return { Effect, Action: words("* GetUser ListGroups GetPolicy", "admin:") };
@@ -66,13 +73,12 @@ function randomPolicy(random, isNamed = false): object {
         Effect,
         Action: ["s3:ListBucket"],
         ...resources,
-        Condition: pickRandom(random, OF_PREFIX),
+        Condition: parts.ofPrefix(random),
       };
     const actions = {
       [nextChance(random, 0.1) && isNamed ? "NotAction" : "Action"]: words(ACTIONS, "s3:"),
     };
-    const Condition = nextChance(random, 0.2) ? pickRandom(random, CONDITIONS) : undefined;
-    return { Effect, ...actions, ...resources, Condition };
+    return { Effect, ...actions, ...resources, Condition: parts.condition(random) };
   };
   return policy(...Array.from({ length: 1 + nextBelow(random, 4) }, (_, at) => statement(at)));
 }
@@ -120,7 +126,7 @@ function probes(): { method: string; path: string; headers?: object; body?: stri
   ];
 }
 
-type Server = { readonly alias: string; readonly url: string; readonly root: Keys };
+export type Server = { readonly alias: string; readonly url: string; readonly root: Keys };
 
 /** What a key may do on one server: the probes that are not refused, and the buckets that it sees. */
 async function allowedOn({ url }: Server, keys: Keys): Promise<Set<string>> {
@@ -141,6 +147,32 @@ async function allowedOn({ url }: Server, keys: Keys): Promise<Set<string>> {
  * check, such as one for versions, holds in Cairn, and `NotAction` gives no right to administer.
  */
 const MAY_BE_STRICTER = /admin\/v3|^HEAD|versionId|\?versions|\?acl|with tags$/;
+
+export async function fillBuckets(servers: readonly Server[]): Promise<void> {
+  for (const { url, root } of servers)
+    for (const bucket of BUCKETS)
+      for (const key of ["", ...KEYS.map((key) => `/${key}`)]) {
+        const put = await sendRaw(signRaw(url, root, { method: "PUT", path: `/${bucket}${key}` }));
+        expect(put.status).toBe(200);
+      }
+}
+
+/** Sends every probe to Cairn and to MinIO, each with its key. Returns the decisions that may not differ. */
+export async function compareKeys(
+  servers: readonly Server[],
+  pair: readonly Keys[],
+  tally: { decisions: number; allowed: number; stricter: number },
+): Promise<string[]> {
+  const [ours, theirs] = await Promise.all(servers.map((each, at) => allowedOn(each, pair[at])));
+  const stricter = [...theirs.difference(ours)];
+  tally.decisions += probes().length + BUCKETS.length;
+  tally.allowed += ours.size;
+  tally.stricter += stricter.length;
+  return [
+    ...[...ours.difference(theirs)].map((each) => `only Cairn allows ${each}`),
+    ...stricter.flatMap((each) => (MAY_BE_STRICTER.test(each) ? [] : `only MinIO allows ${each}`)),
+  ];
+}
 
 export async function checkAgainstMinio(seed: number, roundCount: number): Promise<void> {
   const random = prng(seed);
@@ -181,12 +213,7 @@ export async function checkAgainstMinio(seed: number, roundCount: number): Promi
     const isSame = ended[0].status === ended[1].status;
     expect(isSame ? "" : `${story.join("\n")}\n${JSON.stringify(ended)}`).toBe("");
   }
-  for (const { url, root } of servers)
-    for (const bucket of BUCKETS)
-      for (const key of ["", ...KEYS.map((key) => `/${key}`)]) {
-        const put = await sendRaw(signRaw(url, root, { method: "PUT", path: `/${bucket}${key}` }));
-        expect(put.status).toBe(200);
-      }
+  await fillBuckets(servers);
   const pick = (names: readonly string[]): string => pickRandom(random, names);
   const holder = (): string => pick([`--user ${pick(USERS)}`, `--group ${pick(GROUPS)}`]);
   const setPolicy = (name: string) =>
@@ -250,20 +277,8 @@ export async function checkAgainstMinio(seed: number, roundCount: number): Promi
     if (round > 0) await pickRandom(random, changes)();
     await addTemporary(pick(["token1", "token2"]));
     for (const [name, pair] of keys) {
-      const [ours, theirs] = await Promise.all(
-        servers.map((each, at) => allowedOn(each, pair[at])),
-      );
-      const stricter = [...theirs.difference(ours)];
-      const faults = [
-        ...[...ours.difference(theirs)].map((each) => `only Cairn allows ${name}: ${each}`),
-        ...stricter.flatMap((each) =>
-          MAY_BE_STRICTER.test(each) ? [] : `only MinIO allows ${name}: ${each}`,
-        ),
-      ];
-      expect(faults.length === 0 ? "" : [...story, ...faults].join("\n")).toBe("");
-      tally.decisions += probes().length + BUCKETS.length;
-      tally.allowed += ours.size;
-      tally.stricter += stricter.length;
+      const faults = await compareKeys(servers, pair, tally);
+      expect(faults.length === 0 ? "" : [...story, `${name}:`, ...faults].join("\n")).toBe("");
     }
   }
   expect(tally.allowed).toBeGreaterThan(0);

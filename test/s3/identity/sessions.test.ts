@@ -34,6 +34,17 @@ test("a claim fills a variable as text, and a missing or empty one matches nothi
   }
 });
 
+test("a negated operator with a set is refused for a claim, since MinIO reads it otherwise", () => {
+  const denying = (operator: string): string =>
+    JSON.stringify(
+      policy(statement("Deny", "s3:*", "*", { Condition: { [operator]: { "jwt:groups": "a" } } })),
+    );
+  for (const operator of ["ForAllValues:StringNotEquals", "ForAnyValue:StringNotLike"])
+    expect(() => formatOfPolicy(denying(operator))).toThrow("is ambiguous for jwt:groups");
+  for (const operator of ["StringNotEquals", "ForAllValues:StringLike"])
+    expect(() => formatOfPolicy(denying(operator))).not.toThrow();
+});
+
 test("no claim makes a token the root key or a local user", async () => {
   const bench = new SignInBench();
   const maker = await bench.issuer();

@@ -46,6 +46,8 @@ test("a token with a wrong issuer, audience, algorithm, key or time is refused, 
   expect((await bench.exchange(maker.token(early))).code).toBe("ok");
   await bench.declare({ issuers: { corp: { acceptsAzp: true } } });
   expect((await bench.exchange(maker.token({ ...READS, aud: "x", azp: "cairn" }))).code).toBe("ok");
+  const unaddressed = maker.token({ ...READS, aud: undefined, azp: "cairn" });
+  expect((await bench.exchange(unaddressed)).code).toBe(invalid);
 });
 
 test("a token's times are judged by the voters' clocks", async () => {

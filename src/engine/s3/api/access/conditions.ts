@@ -187,6 +187,9 @@ export function parseCondition(
   }
   const positive = base.replace(/^(String)Not|^(Numeric|Date)Not(?=Equals)|^Not(?=Ip)/, "$1$2");
   const isNegated = positive !== base;
+  // MinIO negates the whole set where AWS negates each value, so either reading would let someone in.
+  if (isNegated && set !== undefined && key === "jwt:")
+    throw malformedPolicy(`${operator} is ambiguous for ${name}. Use ${base} without ${set}.`);
   // A copy source is compared without its optional leading slash.
   const plain = key === "s3:x-amz-copy-source" ? texts.map((it) => it.replace(/^\//, "")) : texts;
   const matchers = plain.map((text) => matcherOf(KEYS[key], positive, text, compile));
