@@ -124,7 +124,11 @@ test("the units name the mount as systemd does, and hold addresses instead of a 
   expect(dropIns["remote-fs.target.d/cairn-volume-disk.conf"]).toContain(
     "After=srv-my\\x2ddata.mount",
   );
-  expect(Object.keys(units)).toEqual(["cairn-volume-disk.service", "srv-my\\x2ddata.mount"]);
+  expect(Object.keys(units)).toEqual([
+    "cairn-volume-disk.service",
+    "srv-my\\x2ddata.mount",
+    "cairn-device-disk.service",
+  ]);
   for (const id of cluster.ids)
     expect(units["cairn-volume-disk.service"]).toContain(cluster.uri(id).slice(0, -1));
 });
