@@ -11,10 +11,14 @@ import type { RecoveryPlan } from "../../engine/assembly/recovery.ts";
 import type { Db } from "../../engine/base/effects.ts";
 import { shellQuote } from "../../engine/base/text.ts";
 import { type ClientCluster, fetchStatuses, resolveCluster } from "../../engine/client/cluster.ts";
+import { replaceAdvice } from "../../engine/health/installation.ts";
 import { taskOf, toPromise } from "../../engine/host/task.ts";
 import type { Recovery } from "../../engine/node/directory/recover.ts";
+import { serviceDir } from "../../engine/node/os/installation.ts";
+import { CONFIG_LIMIT, readText } from "../../engine/node/os/read-whole.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { isBackup } from "../../engine/node/store/backup-mark.ts";
+import { SETTINGS_DIR } from "../../engine/operations/install/choices.ts";
 import type { OtherDisk } from "../../engine/operations/recover.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
@@ -75,10 +79,24 @@ export const nodeRecover = command({
       return;
     const version = await recovery.run();
     const text = `${plan.id} is the only member from version ${version} on. Start it${plan.leaving.length === 0 ? "" : ", then replace the others one at a time"}:`;
-    const steps = [startCommand(dir), ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir))];
+    const steps = (await installedSteps(dir, plan.leaving)) ?? [
+      startCommand(dir),
+      ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir)),
+    ];
     await ctx.answer({ ...plan, version }, [text, ...steps].join("\n  "));
   },
 });
+
+/** The steps for nodes that `node install` has set up with `--peers`, or null for any others. */
+async function installedSteps(dir: string, leaving: readonly string[]): Promise<string[] | null> {
+  const text =
+    serviceDir() === dir ? await readText(`${SETTINGS_DIR}/env`, CONFIG_LIMIT).catch(() => "") : "";
+  const peers = /^CAIRN_PEERS='(.+)'$/m.exec(text)?.[1];
+  if (peers === undefined) return null;
+  const installation = { way: "systemd", peers } as const;
+  const others = leaving.map((id) => `for ${id}: ${replaceAdvice(id, installation)}`);
+  return ["sudo systemctl start cairn", ...others];
+}
 
 /**
  * The commands that rebuild a member. They name the cluster, since no `cairn up` is running. An unknown
@@ -161,5 +179,5 @@ function planText(
   const kept = range === undefined ? "" : `, and ${range}, which it accepted but cannot confirm,`;
   if (leaving.length === 0)
     return `${id} in ${dir} continues with new version numbers. Versions up to ${last}${kept} are kept. Later writes are lost: never start another copy of this node again.`;
-  return `${leaving.join(", ")} will be removed permanently, and ${id} in ${dir} continues alone. Versions up to ${last}${kept} are kept. Writes acknowledged only by the others are lost, even if their old disks still exist: never start those again.${unseen.length === 0 ? "" : ` Not checked, because their directories were not found: ${unseen.join(", ")}.`}`;
+  return `The disks of ${leaving.join(", ")} will be removed permanently, and ${id} in ${dir} continues alone. Versions up to ${last}${kept} are kept. Writes acknowledged only by the others are lost, even if their old disks still exist: never start those again.${unseen.length === 0 ? "" : ` Not checked, because their directories were not found: ${unseen.join(", ")}.`}`;
 }
