@@ -128,7 +128,7 @@ export const identityMutants: readonly Mutant[] = [
   tokens("any-issuer", WRONG, ["iss !== metadata.issuer", "false"]),
   tokens("any-audience", WRONG, ["![aud].flat().includes(audience)", "false"]),
   tokens("azp-always-counts", WRONG, ["!(«acceptsAzp» && azp", "true"]),
-  tokens("azp-without-audience", WRONG, ['typeof token["aud"] !== "string"', "false"]),
+  tokens("azp-without-audience", WRONG, ["audience && «hasAudience»", "true"]),
   sessions("negated-set-accepted", "a negated operator with a set", [
     "isNegated && set !== undefined",
     "false",

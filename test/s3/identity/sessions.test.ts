@@ -283,3 +283,23 @@ test("format 7 of S3: an issuer, a role, a revocation and their sessions read as
   expect(await bench.allows(fixture.ofRole, ...lines)).toEqual([true, false]);
   expect(await bench.code(fixture.revoked)).toBe(ENDED);
 });
+
+test("as in MinIO, a Deny of signing in holds without the claims, and one action must list versions", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  const Condition = { StringNotEquals: { "jwt:sub": "ada" } };
+  const barred = policy({ Effect: "Deny", Action: "sts:AssumeRoleWithWebIdentity", Condition });
+  const actions = ["ListBucket", "ListBucketVersions"];
+  const lists = actions.map((action) => [action, policy(statement("Allow", `s3:${action}`))]);
+  await bench.declare({ policies: { barred, ...Object.fromEntries(lists) } });
+  expect((await bench.exchange(maker.token({ policy: "barred" }))).code).toBe("AccessDenied");
+  const allowed = [];
+  for (const named of actions)
+    for (const [, inline] of lists) {
+      const keys = await bench.keys(maker.token({ policy: named }), {
+        Policy: JSON.stringify(inline),
+      });
+      allowed.push(...(await bench.allows(keys, "GET /docs?versions")));
+    }
+  expect(allowed).toEqual([true, false, false, true]);
+});

@@ -137,29 +137,13 @@ function asMinioMustSee({ claims, form, ...rest }: Attempt): Attempt {
   return { ...rest, claims: plain, form: { ...form, RoleArn } };
 }
 
-/**
- * A deliberate difference: a Deny by `NotAction` covers the sign-in itself, and MinIO tests its condition as
- * if the token had no claims. Cairn tests the claims.
- */
+/** A Deny by `NotAction` covers the sign-in itself. Cairn also tests its condition with the token's claims. */
 const mayDenySignIn = (policies: readonly string[]): boolean =>
   policies.some((text) =>
     JSON.parse(text).Statement.some(
       ({ Effect, NotAction, Condition }) => Effect === "Deny" && NotAction && Condition,
     ),
   );
-
-/**
- * A deliberate difference: each of the named and the inline policy may allow a listing of versions by either
- * `s3:ListBucket` or `s3:ListBucketVersions`. MinIO wants the same action in both.
- */
-const isListingByTwoActions = (
-  fault: string,
-  { form }: Attempt,
-  policies: readonly string[],
-): boolean =>
-  /^only Cairn allows .*\?versions/.test(fault) &&
-  form["Policy"] !== undefined &&
-  /ListBucketVersions|NotAction/.test([form["Policy"], ...policies].join());
 
 /** Whether Cairn may refuse a token that MinIO accepts. MinIO checks neither `iss` nor whose key has signed. */
 function mayBeRefused({ from, claims, form, key }: Attempt): boolean {
@@ -222,7 +206,7 @@ export async function checkSignInsAgainstMinio(seed: number, roundCount: number)
   await fillBuckets(servers);
   const tally = {
     ...{ signIns: 0, admitted: 0, onlyByMinio: 0 },
-    ...{ decisions: 0, allowed: 0, stricter: 0, deliberate: 0 },
+    ...{ decisions: 0, allowed: 0, stricter: 0 },
   };
   const faults: string[] = [];
 
@@ -232,16 +216,13 @@ export async function checkSignInsAgainstMinio(seed: number, roundCount: number)
     tally.signIns++;
     if (ours.keys && theirs.keys) {
       tally.admitted++;
-      const found = await compareKeys(servers, [ours.keys, theirs.keys], tally);
-      const others = found.filter((fault) => !isListingByTwoActions(fault, attempt, policies));
-      tally.deliberate += found.length - others.length;
-      return others;
+      return compareKeys(servers, [ours.keys, theirs.keys], tally);
     }
     if (!ours.keys && !theirs.keys) return [];
     const { text } = ours.keys ? theirs : ours;
-    const isByPolicy = /enough permission|may not sign in/.test(text) && mayDenySignIn(policies);
-    if (ours.keys && !isByPolicy) return [`only Cairn admits it: ${text}`];
-    tally[ours.keys ? "deliberate" : "onlyByMinio"]++;
+    if (ours.keys) return [`only Cairn admits it: ${text}`];
+    const isByPolicy = text.includes("may not sign in") && mayDenySignIn(policies);
+    tally.onlyByMinio++;
     return isByPolicy || mayBeRefused(attempt) ? [] : [`only MinIO admits it: ${text}`];
   }
 

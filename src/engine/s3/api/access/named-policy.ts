@@ -159,6 +159,7 @@ class NamedParser extends PatternCompiler {
       actions: Action === undefined ? new Set(named) : withImplied(named, isAllow),
       covers,
       ...(!isInverted && { paths }),
+      impliesVersionList: isAllow && !named.includes("ListBucketVersions"),
     };
     const governed = named.flatMap((action) => GOVERNED_BY[action] ?? []);
     if (governed.length === 0) return [own];

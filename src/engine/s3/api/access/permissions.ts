@@ -183,7 +183,7 @@ export class Permissions {
       // As in MinIO, whoever may write an object may give it tags in the same request.
       const own = action === "PutObjectTagging" ? { ...ask, action: aclAction } : ask;
       if (inline !== null && this.effectOf(own, inline) !== "allow") return false;
-      if (this.effectOf(own, allows) === "allow") return true;
+      if (this.effectOf(own, allows) === "allow" && !this.listsByTwoActions(own)) return true;
     }
     const granted = right === "l" ? (key ?? "") : (key ?? null);
     if (grantsAllow(caller.key?.grants ?? [], right, this.name, granted)) return true;
@@ -202,6 +202,24 @@ export class Permissions {
     const isPublished = action === "GetObject" && found.isCurrent;
     const acl = effectiveAcl(this.call, this.bucket, objectAclOf(this.bucket, found.version));
     return isPublished && this.mayReadUnder(acl);
+  }
+
+  /**
+   * Whether a provider's session could list versions only by `s3:ListBucket` in one of its named and inline
+   * policies, and by `s3:ListBucketVersions` in the other. MinIO refuses that. Other keys have always been let.
+   */
+  private listsByTwoActions(ask: AccessCheck): boolean {
+    const { webPolicies, allows = [], inline } = this.call.caller.key?.identity ?? {};
+    if (ask.action !== "ListBucketVersions" || !webPolicies || !inline) return false;
+    const both = [allows, inline];
+    const lists = (policy: Policy): boolean =>
+      this.effectOf({ ...ask, action: "ListBucket" }, policy) === "allow";
+    const namesVersions = (policy: Policy): boolean =>
+      this.effectOf(
+        ask,
+        policy.filter((each) => !each.impliesVersionList),
+      ) === "allow";
+    return !both.every(lists) && !both.every(namesVersions);
   }
 
   /** Whether the bucket's ACL allows the action. */

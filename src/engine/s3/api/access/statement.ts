@@ -13,6 +13,8 @@ export type Statement = {
   readonly covers: Matcher;
   /** The patterns of a key's own policy that `covers` matches, unless it has a `NotResource`. */
   readonly paths?: readonly string[];
+  /** Whether a key's own policy lists versions only because it allows `s3:ListBucket`. */
+  readonly impliesVersionList?: boolean;
   readonly conditions: readonly Condition[];
 };
 export type Policy = readonly Statement[];

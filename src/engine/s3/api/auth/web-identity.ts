@@ -119,9 +119,6 @@ export function admit(
   const refuse = (why: string): never => {
     throw new S3Error("AccessDenied", `The subject ${JSON.stringify(token.sub)} ${why}.`);
   };
-  // As in MinIO, `azp` can stand in for another audience, but not for a missing one.
-  if (typeof token["aud"] !== "string" && !Array.isArray(token["aud"]))
-    throw new S3Error("InvalidIdentityToken", "The token names no audience.");
   const { sub: subject, iat = 0 } = token;
   const revokedMs = revokedMsOf(rows, issuer, subject);
   if (revokedMs > 0 && iat * 1_000 <= revokedMs) refuse("was revoked after this token was issued");

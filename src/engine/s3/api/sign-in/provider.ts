@@ -226,7 +226,9 @@ async function verifyToken(
   const { iss, aud, azp } = unverifiedClaimsOf(token);
   if (iss !== metadata.issuer)
     throw new UnknownToken("issuer", `The token's issuer ${quoted(iss)} is not trusted.`);
-  if (![aud].flat().includes(audience) && !(acceptsAzp && azp === audience))
+  // As in MinIO, `azp` can stand in for another audience, but not for a missing one.
+  const hasAudience = typeof aud === "string" || Array.isArray(aud);
+  if (![aud].flat().includes(audience) && !(acceptsAzp && azp === audience && hasAudience))
     throw new UnknownToken("audience", `The token's audience ${quoted(aud)} is not Cairn's.`);
   const checks = { currentDate: new Date(nowMs), clockTolerance: AHEAD_SECONDS_MAX };
   try {

@@ -3,6 +3,7 @@
  * AssumeRoleWithWebIdentity and for the console. Its callers are anonymous, so its work and its log
  * are bounded.
  */
+
 import { toPromise } from "../../../host/task.ts";
 import { readBarrier } from "../../chunks/deps.ts";
 import { ISSUER_COUNT_MAX, isIssuerOrRoleName, ROLE_COUNT_MAX } from "../../identity/issuers.ts";
@@ -16,6 +17,7 @@ import {
 } from "../../metadata/issuers.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import { findKey } from "../auth/find-key.ts";
+import type { AccessKey } from "../auth/keys.ts";
 import { issueSession, type TemporaryKey } from "../auth/session.ts";
 import {
   admit,
@@ -92,6 +94,19 @@ function rolesNamedBy(call: S3Call, arn: string): WantedRights["roles"] {
 const agreedTime = ({ services }: S3Call): Promise<number> =>
   toPromise(services.table.clock.presentMs());
 
+/** Whether a policy denies the sign-in itself. MinIO tests that without the claims, so Cairn tests both ways. */
+function isSignInDenied(call: S3Call, key: AccessKey): boolean {
+  const { identity } = key;
+  const bare = identity && {
+    ...key,
+    identity: { ...identity, user: { ...identity.user, claims: {} } },
+  };
+  return [key, bare ?? key].some((each) => {
+    call.caller = { ...ANONYMOUS, key: each };
+    return accountEffect(call, "sts:AssumeRoleWithWebIdentity") === "deny";
+  });
+}
+
 /** Of the refusals of several issuers, the one that says the most comes first. */
 const rankOf = (error: unknown): number =>
   error instanceof UnknownToken
@@ -116,7 +131,7 @@ export class SignIn {
     return this.providers.getOrInsertComputed(id, () => new Provider(this.deps));
   }
 
-  /** AssumeRoleWithWebIdentity. As in MinIO, a request that names no known role gets what its claim names. */
+  /** AssumeRoleWithWebIdentity. AWS's SDKs must name a role, so an unknown one stands for the claim. */
   assume(call: S3Call, form: Form, terms: SessionTerms): Promise<WebSession> {
     return this.guarded(call, async () => {
       const [token = "", arn = ""] = [form.get("WebIdentityToken")?.trim(), form.get("RoleArn")];
@@ -235,11 +250,13 @@ export class SignIn {
       const made = issueSession(services, issuer, session);
       return [made, findKey(services.keyring, rows, made.accessKey, made.token)] as const;
     });
-    call.caller = { ...ANONYMOUS, key };
     call.agreedMs = nowMs;
     // The issuer or the role may have changed while the token was checked.
-    if (key === null || accountEffect(call, "sts:AssumeRoleWithWebIdentity") === "deny")
-      throw new S3Error("AccessDenied", `${quoted(parent)} may not sign in.`);
+    if (key === null || isSignInDenied(call, key))
+      throw new S3Error(
+        "AccessDenied",
+        `${quoted(parent)} may not sign in: a policy denies sts:AssumeRoleWithWebIdentity.`,
+      );
     return { ...issued, issuer, claims };
   }
 }
