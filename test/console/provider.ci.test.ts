@@ -119,10 +119,10 @@ browserTest("a revoked session leads to the sign-in, which returns to the same p
   await press(page, "Refresh");
   await shows(page, ".sign-in [role=alert]", ENDED);
   expect(await page.evaluate("sessionStorage.length")).toBe(0);
-  // A token's time has whole seconds, and must lie after the revocation.
+  // A token's time has whole seconds, and must lie over 30 s after the revocation.
   await eventually(
     async () => Date.now(),
-    (nowMs) => nowMs > revokedMs + 2_000,
+    (nowMs) => nowMs > revokedMs + 32_000,
     TEST_MS,
   );
   await signIn("ada");

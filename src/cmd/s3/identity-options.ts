@@ -84,8 +84,22 @@ export async function changeIdentities(
 ): Promise<Map<string, string>> {
   const cluster = await resolveCluster(ctx.cluster);
   const body = { changes, expects };
-  const { secrets } = await requestCluster(cluster, "POST /s3/identities", ctx.timeoutMs, { body });
-  return new Map(Object.entries(secrets));
+  try {
+    const answer = await requestCluster(cluster, "POST /s3/identities", ctx.timeoutMs, { body });
+    return new Map(Object.entries(answer.secrets));
+  } catch (cause) {
+    // A node of 0.7.0 takes these sections for misspellings, and lists no issuers.
+    const isDoubtful =
+      cause instanceof EngineError &&
+      cause.code === "USAGE" &&
+      (changes.issuers ?? changes.roles) !== undefined;
+    if (!isDoubtful || (await fetchIdentities(ctx)).issuers !== undefined) throw cause;
+    throw new EngineError(
+      "NOT_READY",
+      "issuers and roles need every node to run this release, but the one that answered runs an earlier one",
+      { cause, hint: "upgrade the other nodes, and repeat the command" },
+    );
+  }
 }
 
 /** A sentence of a plan that names what a deletion takes with it, or an empty text. */

@@ -187,7 +187,7 @@ const issuerRevoke = command({
   name: "s3 issuer revoke",
   summary: "End the sessions of one subject, and refuse the tokens that it has so far",
   details:
-    "The subject can sign in again with a new token. To keep it out, first disable it at the provider, or take it out of its roles.",
+    "After 30 s, the subject can sign in again with a new token. To keep it out, first disable it at the provider, or take it out of its roles.",
   args: [...nameArg("issuer"), { name: "subject", description: "the claim sub of its tokens" }],
   options: [],
   errors,
@@ -197,6 +197,9 @@ const issuerRevoke = command({
     const cluster = await resolveCluster(ctx.cluster);
     await requestCluster(cluster, "POST /s3/revoke-subject", ctx.timeoutMs, { body });
     await ctx.answer(body, `ended any sessions of the subject ${quoteIfUnsafe(body.subject)}`);
+    ctx.logLine(
+      "the cluster keeps no list of subjects, so check that this is the claim sub of the person's tokens: a user name or an email address in its place ends nothing",
+    );
   },
 });
 

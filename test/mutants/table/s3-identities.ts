@@ -158,7 +158,10 @@ export const identityMutants: readonly Mutant[] = [
     "false",
   ]),
   sessions("revoked-session-stays", "a revocation ends", ["revokedMs !== web.revokedMs", "false"]),
-  sessions("revoked-token-works", "a revocation ends", ["iat * 1_000 <= revokedMs", "false"]),
+  sessions("revoked-token-works", "a revocation ends", [
+    "(iat - AHEAD_SECONDS_MAX) * 1_000 <= revokedMs",
+    "false",
+  ]),
   sessions("leader-takes-deleted-issuer", "the leader refuses", [
     "!rows.has(issuerKeys.issuer(issuer))",
     "false",

@@ -11,6 +11,7 @@ import { applySettings, deleteDropped } from "../../../src/engine/s3/identity/se
 import { randomBytes } from "../cluster.ts";
 import { policy, statement } from "./bench.ts";
 import { SignInBench } from "./sign-in-bench.ts";
+import { webRequest } from "./token-maker.ts";
 
 const ENDED = "InvalidAccessKeyId";
 const HOME = policy(statement("Allow", "s3:*", "docs/${jwt:preferred_username}/*"));
@@ -144,15 +145,64 @@ test("a revocation ends one subject's sessions and old tokens, and a newer token
   const old = await maker.token({ policy: "readonly" });
   const bob = await bench.keys(maker.token({ policy: "readonly", sub: "bob" }));
   const first = await bench.keys(old);
+  const aheadS = Math.floor(Date.now() / 1_000) + 30;
+  const fromFastClock = await maker.token({ policy: "readonly", iat: aheadS });
+  expect((await bench.exchange(fromFastClock)).code).toBe("ok");
   const revoke = () => bench.edit((directory) => revokeSubject(directory, "corp", "ada"));
   await revoke();
   expect([await bench.code(first), await bench.code(bob)]).toEqual([ENDED, "NoSuchKey"]);
   expect((await bench.exchange(old)).code).toBe("AccessDenied");
-  const iat = Math.floor(Date.now() / 1_000) + 2;
+  expect((await bench.exchange(fromFastClock)).code).toBe("AccessDenied");
+  bench.aheadMs = 32_000;
+  const iat = Math.floor(Date.now() / 1_000) + 32;
   const second = await bench.keys(maker.token({ policy: "readonly", iat }));
   expect(await bench.code(second)).toBe("NoSuchKey");
   await revoke();
   expect([await bench.code(first), await bench.code(second)]).toEqual([ENDED, ENDED]);
+});
+
+test("a token that no role admits is told which groups it has", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  const staff = { issuer: "corp", policies: ["readonly"], groups: ["staff"] };
+  await bench.declare({ roles: { staff } });
+  for (const groups of [undefined, ["/staff"], [..."abcdefg"]])
+    await bench.exchange(maker.token({ groups }), role("staff"));
+  expect(bench.logged.map((reason) => reason.split("rights, and ")[1])).toEqual([
+    'the provider names none of its groups in the claim "groups".',
+    'its groups are "/staff".',
+    'its groups are "a", "b", "c", "d", "e" and 2 more.',
+  ]);
+});
+
+test("a web page can exchange a token and read a refusal, unless MinIO's origins leave it out", async () => {
+  const bench = new SignInBench();
+  const token = await (await bench.issuer()).token({ policy: "readonly" });
+  const origin = "https://app.test";
+  const asked = {
+    "access-control-request-method": "POST",
+    "access-control-request-headers": "x-amz-user-agent",
+  };
+  const requests = [
+    { method: "OPTIONS", path: "/", headers: asked, body: "" },
+    ...[token, "wrong"].map((WebIdentityToken) => webRequest({ WebIdentityToken })),
+  ];
+  const answers = async (more = {}): Promise<string[]> => {
+    const all = await Promise.all(
+      requests.map((each) =>
+        bench.answer({ ...each, headers: { ...each.headers, origin }, ...more }),
+      ),
+    );
+    return all.map(
+      ({ status, headers }) => `${status} ${headers["access-control-allow-origin"] ?? "none"}`,
+    );
+  };
+  expect(await answers()).toEqual(["200 *", "200 *", "400 *"]);
+  expect(await answers({ isFromConsole: true })).toEqual(["403 none", "200 none", "400 none"]);
+  bench.minio = { origins: [origin] };
+  expect(await answers()).toEqual([`200 ${origin}`, `200 ${origin}`, `400 ${origin}`]);
+  bench.minio = { origins: ["https://other.test"] };
+  expect(await answers()).toEqual(["403 none", "200 none", "400 none"]);
 });
 
 test("long claims stay out of a session, which ends once a policy names them", async () => {

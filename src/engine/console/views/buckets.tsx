@@ -87,7 +87,7 @@ export function Buckets(): JSX.Element {
         <Table
           pages={pages}
           columns={["Name", "Holds", "Created"]}
-          empty="There are no buckets yet. Create one here, or with any S3 client."
+          empty="There are no buckets that you may see. If your rights allow it, create one here or with any S3 client."
         >
           {({ bucket, prefix, created }) => (
             <tr key={`${bucket}/${prefix}`}>

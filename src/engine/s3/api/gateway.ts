@@ -21,7 +21,7 @@ import { authenticate, canExpire, refuseExpiredKey } from "./auth/caller.ts";
 import type { Keyring } from "./auth/keys.ts";
 import { answerSts, isStsCall, stsErrorResponse } from "./auth/sts.ts";
 import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
-import { corsHeaders } from "./buckets/cors.ts";
+import { corsHeaders, stsCorsHeaders } from "./buckets/cors.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
 import { findBucket, S3Call, type S3Services } from "./call.ts";
 import { startDownload } from "./data/object-data.ts";
@@ -100,6 +100,7 @@ export class S3Gateway {
     let response: S3Response;
     let isListing = false;
     let refusal = errorResponse;
+    let stsCors: Record<string, string> | null = null;
     try {
       const starting = this.isStarting ? this.options.table() : null;
       if (starting !== null) await this.waitWhile(starting, () => this.openServices() === null);
@@ -109,11 +110,18 @@ export class S3Gateway {
         operation = "Health";
         response = this.healthResponse(check);
       } else if (isStsCall(request, target)) {
-        operation = "AssumeRole";
         refusal = stsErrorResponse;
-        const services = this.openServices() ?? (await this.afterElection());
-        const stsCall = Object.assign(new S3Call(services, request, target), { id });
-        response = await answerSts(stsCall, target, this.options.signIn);
+        stsCors = stsCorsHeaders(request, this.options.minio);
+        if (request.method === "OPTIONS") {
+          operation = "Preflight";
+          if (stsCors === null) throw new S3Error("AccessForbidden");
+          response = { status: 200, headers: {} };
+        } else {
+          operation = "AssumeRole";
+          const services = this.openServices() ?? (await this.afterElection());
+          const stsCall = Object.assign(new S3Call(services, request, target), { id });
+          response = await answerSts(stsCall, target, this.options.signIn);
+        }
       } else {
         const services = this.openServices() ?? (await this.afterElection());
         call = new S3Call(services, request, target);
@@ -142,6 +150,7 @@ export class S3Gateway {
     } finally {
       if (isListing) this.listings.release();
     }
+    Object.assign(response.headers, stsCors);
     const counted = `${operation} ${response.status}`;
     this.counts.set(counted, (this.counts.get(counted) ?? 0) + 1);
     if (call?.isAnswerBegun === true)

@@ -33,6 +33,7 @@ const STS_CODES: Partial<Record<S3Code, string>> = {
 
 export function isStsCall({ method, headers }: S3Request, target: RequestTarget): boolean {
   if (target.bucket) return false;
+  if (method === "OPTIONS" && headers.get("access-control-request-method") === "POST") return true;
   const isForm = headers.get("content-type")?.startsWith("application/x-www-form-urlencoded");
   return target.query.has("Action") || (method === "POST" && isForm === true);
 }

@@ -24,6 +24,9 @@ import type { Keyring } from "./keys.ts";
 /** Claims of up to this length all travel in the session. Of longer ones, only those that a policy names. */
 const ALL_CLAIMS_LENGTH_MAX = 1_024;
 const CLAIM_VALUES_MAX = 1_000;
+/** How far a provider's clock may be ahead of the cluster's. */
+export const AHEAD_SECONDS_MAX = 30;
+const SHOWN_GROUP_COUNT_MAX = 5;
 
 export type IssuerSecrets = {
   /** The secret from which the secrets of the issuer's sessions derive. */
@@ -101,6 +104,14 @@ function policiesNamedBy(rows: S3Rows, token: VerifiedClaims, claim: string): st
   throw new S3Error("InvalidIdentityToken", `The token names over ${ATTACHED_COUNT_MAX} policies.`);
 }
 
+/** Says what a provider has sent, since that is often not what the operator expects. */
+function groupsText(groups: readonly string[]): string {
+  if (groups.length === 0) return 'the provider names none of its groups in the claim "groups"';
+  const shown = groups.slice(0, SHOWN_GROUP_COUNT_MAX).map((each) => each.slice(0, 100));
+  const more = groups.length > shown.length ? ` and ${groups.length - shown.length} more` : "";
+  return `its groups are ${shown.map((each) => JSON.stringify(each)).join(", ")}${more}`;
+}
+
 /** The rights that a sign-in asks for: those of the issuer's claim, and of these roles if they admit it. */
 export type WantedRights = {
   readonly usesClaim: boolean;
@@ -121,13 +132,16 @@ export function admit(
   };
   const { sub: subject, iat = 0 } = token;
   const revokedMs = revokedMsOf(rows, issuer, subject);
-  if (revokedMs > 0 && iat * 1_000 <= revokedMs) refuse("was revoked after this token was issued");
+  // A provider whose clock is ahead dates an earlier token after the revocation.
+  if (revokedMs > 0 && (iat - AHEAD_SECONDS_MAX) * 1_000 <= revokedMs)
+    refuse(`was revoked, and needs a token from over ${AHEAD_SECONDS_MAX} s after that`);
   const groups = valuesOf(token, "groups");
   const roles = wanted.roles.filter(([, role]) => admits(role, subject, groups));
   const claim = wanted.usesClaim ? policyClaim : null;
   const policies = claim === null ? [] : policiesNamedBy(rows, token, claim);
   const names = [...policies, ...roles.flatMap(([, role]) => role.policies)];
-  if (names.length === 0 && claim === null) refuse("is not bound to a role that gives it rights");
+  if (names.length === 0 && claim === null)
+    refuse(`is not bound to a role that gives it rights, and ${groupsText(groups)}`);
   if (names.length === 0)
     refuse(
       token[claim ?? ""] === undefined

@@ -4,10 +4,10 @@
  */
 import { settingOf } from "../../metadata/lifecycle.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { S3Call, SettingCall } from "../call.ts";
+import type { MinioMode, S3Call, SettingCall } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { ok } from "../objects/attributes.ts";
-import { parseS3Count, type S3Response } from "../request.ts";
+import { parseS3Count, type S3Request, type S3Response } from "../request.ts";
 
 const METHODS = ["GET", "PUT", "HEAD", "POST", "DELETE"];
 const RULES_MAX = 100;
@@ -30,8 +30,8 @@ export const OPEN_CORS: readonly CorsRule[] = [
 /** The response headers that CORS exposes by default. Browsers ignore `*` for requests with credentials. */
 const MINIO_EXPOSED = ["ETag", "Accept-Ranges", "Content-Range", "Content-Disposition", "*"];
 
-const defaultRules = ({ services: { minio } }: S3Call): readonly CorsRule[] =>
-  OPEN_CORS.map((rule) => ({ ...rule, origins: minio?.origins ?? [], exposed: MINIO_EXPOSED }));
+const rulesFor = (origins: readonly string[]): readonly CorsRule[] =>
+  OPEN_CORS.map((rule) => ({ ...rule, origins, exposed: MINIO_EXPOSED }));
 
 function ruleIn(rule: XmlElement): CorsRule {
   const [origins = [], methods = [], headers = [], exposed = []] = [
@@ -89,23 +89,44 @@ function fits(pattern: string, text: string): boolean {
   return text.length >= start.length + end.length && text.startsWith(start) && text.endsWith(end);
 }
 
-/** The headers of the first rule that allows this request; null if none does. */
+/** The headers for a request to a bucket; null if no rule allows it. */
 export function corsHeaders(call: S3Call): Record<string, string> | null {
-  const { headers, request } = call;
+  const { headers, request, services } = call;
+  if (!headers.has("origin")) return null;
+  const own = rulesOf(call);
+  const rules = own ?? rulesFor(services.minio?.origins ?? []);
+  return headersBy(rules, own !== null, { headers, method: request.method });
+}
+
+/** STS has no bucket, and answers any site unless MinIO's settings name some. The console's port answers none. */
+export function stsCorsHeaders(
+  request: S3Request,
+  minio: MinioMode | undefined,
+): Record<string, string> | null {
+  if (request.isFromConsole) return null;
+  return headersBy(rulesFor(minio?.origins ?? ["*"]), minio === undefined, request);
+}
+
+/** The headers of the first rule that allows a request. With `keepsStar`, a rule for all sites names none. */
+function headersBy(
+  rules: readonly CorsRule[],
+  keepsStar: boolean,
+  request: { readonly headers: ReadonlyMap<string, string>; readonly method: string },
+): Record<string, string> | null {
+  const { headers } = request;
   const origin = headers.get("origin");
   if (origin === undefined) return null;
   const method = headers.get("access-control-request-method") ?? request.method;
   const requested = (headers.get("access-control-request-headers") ?? "").toLowerCase();
   const names = requested.split(",").flatMap((name) => name.trim() || []);
-  const own = rulesOf(call);
-  const rule = (own ?? defaultRules(call)).find(
+  const rule = rules.find(
     (each) =>
       each.methods.includes(method) &&
       each.origins.some((pattern) => fits(pattern, origin)) &&
       names.every((name) => each.headers.some((pattern) => fits(pattern.toLowerCase(), name))),
   );
   if (rule === undefined) return null;
-  const isForAll = own !== null && rule.origins.includes("*");
+  const isForAll = keepsStar && rule.origins.includes("*");
   const values = {
     "access-control-allow-origin": isForAll ? "*" : origin,
     "access-control-allow-credentials": isForAll ? "" : "true",

@@ -8,7 +8,7 @@ import type { AuthorizationServer } from "oauth4webapi";
 import { tryJsonObject } from "../../../base/json-text.ts";
 import { isLine } from "../../identity/credentials.ts";
 import { CLAIM_BYTES_MAX } from "../../metadata/issuers.ts";
-import type { Issuer, VerifiedClaims } from "../auth/web-identity.ts";
+import { AHEAD_SECONDS_MAX, type Issuer, type VerifiedClaims } from "../auth/web-identity.ts";
 import { S3Error } from "../errors.ts";
 
 const DISCOVERY_PATH = "/.well-known/openid-configuration";
@@ -19,8 +19,6 @@ const FETCH_PAUSE_MS = 5_000;
 const KEY_COUNT_MAX = 100;
 /** The most requests that wait for one provider. */
 const WAITING_COUNT_MAX = 100;
-/** How far a provider's clock may be ahead of the cluster's. */
-const AHEAD_SECONDS_MAX = 30;
 const ALGORITHMS = ["RS", "PS", "ES"]
   .flatMap((family) => [256, 384, 512].map((bits) => family + bits))
   .concat("EdDSA", "Ed25519");
