@@ -367,7 +367,7 @@ test("a call to STS that Cairn lacks is refused in the form that its clients par
   const headers = { "content-type": "application/x-www-form-urlencoded; charset=utf-8" };
   for (const ask of [
     { method: "POST", path: "/", headers, body: "Action=GetSessionToken" },
-    { method: "GET", path: "/?Action=AssumeRoleWithWebIdentity" },
+    { method: "GET", path: "/?Action=AssumeRoleWithSAML" },
   ]) {
     const { status, text } = await raw(ask);
     expect(status).toBe(501);
