@@ -81,7 +81,18 @@ test("the manual has at most 28,000 words", () => {
   expect(countWords("docs")).toBeLessThanOrEqual(28_000);
 });
 
-test("each release has at most 6 kB of the changelog", () => {
-  const releases = readFileSync(join(ROOT, "CHANGELOG.md"), "utf8").split(/^## /m);
-  expect(releases.filter((text) => Buffer.byteLength(text) > 6_000)).toEqual([]);
+test("the manual has at most 24 topics", () => {
+  const topics = pages.filter(({ path }) => dirname(path) === "docs" && !generated.has(path));
+  expect(topics.length).toBeLessThanOrEqual(24);
+});
+
+test("the changelog has a short line for each change, under the usual headings", () => {
+  const [, ...releases] = readFileSync(join(ROOT, "CHANGELOG.md"), "utf8").split(/^## (?=\d)/m);
+  for (const release of releases) {
+    const [, ...sections] = release.split(/^### /m);
+    const headings = sections.map((section) => section.split("\n")[0]);
+    expect(headings).toEqual(["Upgrading", "Added", "Changed", "Fixed"]);
+    const lines = sections.slice(1).flatMap((section) => section.split("\n"));
+    expect(lines.filter((line) => line.replace(/\]\(.*?\)/g, "").length > 200)).toEqual([]);
+  }
 });

@@ -24,6 +24,7 @@ import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { resolveNodeDir, withDatabases } from "../store/open.ts";
 import { mirrorNamesIn } from "../volume/held-volumes.ts";
+import { variablesIn } from "./install/service.ts";
 
 const FORK_WARNING =
   "The log may fork: if a newer checkpoint was signed, other entries will be signed at the same indexes, and clients that saw that checkpoint will reject the log.";
@@ -91,8 +92,8 @@ export const nodeRecover = command({
 async function installedSteps(dir: string, leaving: readonly string[]): Promise<string[] | null> {
   const text =
     serviceDir() === dir ? await readText(`${SETTINGS_DIR}/env`, CONFIG_LIMIT).catch(() => "") : "";
-  const peers = /^CAIRN_PEERS='(.+)'$/m.exec(text)?.[1];
-  if (peers === undefined) return null;
+  const peers = variablesIn(text)["CAIRN_PEERS"];
+  if (!peers) return null;
   const installation = { way: "systemd", peers } as const;
   const others = leaving.map((id) => `for ${id}: ${replaceAdvice(id, installation)}`);
   return ["sudo systemctl start cairn", ...others];
