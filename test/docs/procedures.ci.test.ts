@@ -33,17 +33,16 @@ function printedIn(path: string, heading: string): string {
 
 const PREPARE = `
 ssh() { cat | on "\${1#root@}" "\${@:2}"; }
-# Only the time limits are added, since this stand-in for systemd does not wait for a start.
+# Only a login is given more time, since the stand-in for systemd does not wait for a start.
 typed() {
   local more=
-  [[ $2 != *"node install --peers"* ]] || more='--timeout 5s'
   [[ $2 != *login* ]] || more='--timeout 60s'
   if [ $1 = laptop ]; then eval "$2 $more" < secret; else on $1 "$2 $more" < secret; fi
   [ -s secret ] || on $1 cat /etc/cairn/secret > secret
 }
 lose() {
   for host; do
-    on $host 'systemctl stop cairn; rm -rf /var/lib/cairn /etc/cairn /etc/systemd/system/cairn.service; userdel cairn'
+    on $host 'systemctl stop cairn; rm -rf /var/lib/cairn /etc/cairn /etc/systemd/system/cairn.service; userdel --force cairn'
   done
 }
 has_data() {
@@ -124,7 +123,7 @@ describe.skipIf(!canRun)(`the manual's procedures (needs root, ${TOOLS.join(", "
       const printed = printedIn(path, heading);
       expect(printed).not.toBe("");
       const script = `set -ex\n${before}\n${printed}\n${after}`;
-      return `timeout 240 bash -c ${shellQuote(script)} > output 2>&1
+      return `timeout 400 bash -c ${shellQuote(script)} > output 2>&1
         status=$?; printf '\\036%s\\037%s' $status "$(< output)"; [ $status = 0 ] || exit`;
     });
     const script = [
