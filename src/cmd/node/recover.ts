@@ -59,6 +59,7 @@ export const nodeRecover = command({
     const dir = await resolveNodeDir(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);
+    const peers = await installedPeers(dir);
     // Check access to the other nodes' directories too: one that the owner cannot open would look lost.
     const dirs = cluster.nodes.flatMap((each) => each.dir ?? []);
     becomeOwnerOf(dir, ...dirs.filter((each) => existsSync(join(each, "store"))));
@@ -80,24 +81,23 @@ export const nodeRecover = command({
       return;
     const version = await recovery.run();
     const text = `${plan.id} is the only member from version ${version} on. Start it${plan.leaving.length === 0 ? "" : ", then replace the others one at a time"}:`;
-    const steps = (await installedSteps(dir, plan.leaving)) ?? [
-      startCommand(dir),
-      ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir)),
-    ];
+    const steps =
+      peers === undefined
+        ? [startCommand(dir), ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir))]
+        : ["sudo systemctl start cairn", ...plan.leaving.map((id) => installStepFor(id, peers))];
     await ctx.answer({ ...plan, version }, [text, ...steps].join("\n  "));
   },
 });
 
-/** The steps for nodes that `node install` has set up with `--peers`, or null for any others. */
-async function installedSteps(dir: string, leaving: readonly string[]): Promise<string[] | null> {
-  const text =
-    serviceDir() === dir ? await readText(`${SETTINGS_DIR}/env`, CONFIG_LIMIT).catch(() => "") : "";
-  const peers = variablesIn(text)["CAIRN_PEERS"];
-  if (!peers) return null;
-  const installation = { way: "systemd", peers } as const;
-  const others = leaving.map((id) => `for ${id}: ${replaceAdvice(id, installation)}`);
-  return ["sudo systemctl start cairn", ...others];
+/** The `--peers` with which `node install` has set up the node in `dir`, if any. Only root can read them. */
+async function installedPeers(dir: string): Promise<string | undefined> {
+  if (serviceDir() !== dir) return undefined;
+  const text = await readText(`${SETTINGS_DIR}/env`, CONFIG_LIMIT).catch(() => "");
+  return variablesIn(text)["CAIRN_PEERS"] || undefined;
 }
+
+const installStepFor = (id: string, peers: string): string =>
+  `for ${id}: ${replaceAdvice(id, { way: "systemd", peers })}`;
 
 /**
  * The commands that rebuild a member. They name the cluster, since no `cairn up` is running. An unknown
