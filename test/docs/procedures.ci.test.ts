@@ -53,7 +53,7 @@ mount -t tmpfs none /mnt
 export CAIRN_BACKUP_PASSPHRASE='a long passphrase'
 touch secret`;
 
-const TARGETS_UP = `curl -s 127.0.0.1:9090/api/v1/targets | jq -e '[.data.activeTargets[] | select(.health == "up")] | length == 6'`;
+const TARGETS_UP = `curl -s 127.0.0.1:9090/api/v1/targets | jq '[.data.activeTargets[] | select(.health == "up")] | length' | grep -x 6`;
 
 /** Each procedure: its name, what happens before it, its page and heading, and what must hold afterwards. */
 const PROCEDURES: readonly (readonly [string, string, string, string, string])[] = [
@@ -79,7 +79,7 @@ const PROCEDURES: readonly (readonly [string, string, string, string, string])[]
     "docs/operations.md",
     "Monitoring",
     `echo 'global: { scrape_interval: 1s }' >> prometheus.yml
-    prometheus --web.listen-address 127.0.0.1:9090 --storage.tsdb.path metrics > prometheus.log 2>&1 &
+    prometheus --config.file prometheus.yml --web.listen-address 127.0.0.1:9090 --storage.tsdb.path metrics &
     eventually ${shellQuote(TARGETS_UP)}; kill $!`,
   ],
   [

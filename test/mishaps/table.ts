@@ -560,6 +560,6 @@ export const HARMLESS: readonly {
     cause:
       "echo HTTPS_PROXY=http://localhost:1 > gamma/variables; on gamma systemctl restart cairn; : > gamma/variables",
     works: `cairn tls ca > ca.pem && curl -sf --cacert ca.pem -H "authorization: Bearer $(< secret)" https://gamma:7102/overview |
-      jq -e '.state == "healthy"' && on gamma HTTPS_PROXY=http://localhost:1 cairn doctor`,
+      jq -r .state | grep -x healthy && on gamma HTTPS_PROXY=http://localhost:1 cairn doctor`,
   },
 ];
