@@ -87,8 +87,10 @@ const PROCEDURES: readonly (readonly [string, string, string, string, string])[]
     "",
     "docs/security.md",
     "Change a token",
-    `eventually '! CAIRN_TOKEN=$(< secret) cairn kv get motd --cluster https://gamma:7102'
-    cp new-secret secret; has_data; eventually cairn doctor`,
+    `for host in alpha beta gamma; do
+      curl -s --cacert cairn-ca.pem --oauth2-bearer "$(< secret)" https://$host:7102/status | grep NOT_ALLOWED
+    done
+    cp new-secret secret; has_data`,
   ],
   ["a node restarts after a drain", "", "docs/operations.md", "Restart a node", "has_data"],
   [
