@@ -250,7 +250,7 @@ const resize = command({
     const after = await client.request("POST /volumes/:name/resize", { name, body: { sizeBytes } });
     await ctx.answer(after, `${name} has ${sizeText(after.sizeBytes)}`);
     if (after.clients.length > 0)
-      ctx.logLine("its clients see the new size when they connect again");
+      ctx.logLine("a device of `volume attach` grows by itself; other clients must connect again");
   },
 });
 

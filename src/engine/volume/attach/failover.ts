@@ -33,6 +33,7 @@ const FULL_MS = 1_000;
 /** How often the volume of a block device is probed for a new size. */
 const MEASURE_MS = 1_000;
 const REPLACED = "the volume was restored, rolled back or created again";
+const GONE_HINT = "unmount it; it can be attached again only if `cairn volume list` shows it";
 
 export type FailoverDeps = Dialer & {
   readonly limits: VolumeLimits;
@@ -237,7 +238,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   /** Handles the nodes' refusal to serve the volume. Once the volume is open, only a permanent one is fatal. */
   refused(refusal: ExportRefusal): void {
     if (this.offer === null) this.refuse(refusal);
-    else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused);
+    else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused, GONE_HINT);
   }
 
   /** Takes over from the process that served the device before, if its evidence holds. */
