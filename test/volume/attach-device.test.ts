@@ -12,6 +12,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { isOwnDevice } from "../../src/engine/client/attach/device.ts";
 import { EvidenceFile, readDeviceRecord } from "../../src/engine/client/attach/evidence-file.ts";
 import { openKernelSocket } from "../../src/engine/client/attach/kernel-socket.ts";
 import {
@@ -55,6 +56,16 @@ test("a reply gives its attributes, and an acknowledgement its errno", () => {
   );
   expect(decodeReply(bytesOf(`14000000 0200 ${rest} eaffffff`))).toBe(-22);
   expect(decodeReply(bytesOf(`14000000 0200 ${rest} 00000000`))).toBe(0);
+});
+
+test.each([
+  ["cairn:v:1", "999", true],
+  ["cairn:v2:1", "7", false],
+  ["cairn:v:1", null, false],
+  ["", "7", true],
+  ["", "999", false],
+])("a device with the backend %p and the PID %p is the volume's: %p", (backend, pid, isOwn) => {
+  expect(isOwnDevice("v", { backend, pid }, "7")).toBe(isOwn);
 });
 
 const folder = mkdtempSync(join(tmpdir(), "cairn-evidence-"));

@@ -132,3 +132,26 @@ test("the units name the mount as systemd does, and hold addresses instead of a 
   for (const id of cluster.ids)
     expect(units["cairn-volume-disk.service"]).toContain(cluster.uri(id).slice(0, -1));
 });
+
+test.skipIf(Bun.spawnSync(["unshare", "-rm", "true"]).exitCode !== 0)(
+  "a restart of the service mounts afresh unless the device can be resumed (needs unshare)",
+  async () => {
+    const words = ["volume", "attach", "disk", "--units", "/srv/data", "--json"];
+    const { stdout } = await cluster.bench.run(...words, "--cluster", cluster.admin("a"));
+    const service: string = JSON.parse(stdout).units["cairn-volume-disk.service"];
+    const execStop = /^ExecStop=-:(.*)$/m.exec(service)?.[1];
+    const restartAfter = (change: string): Promise<string> => {
+      const script = `mount -t tmpfs none /run; mount -t tmpfs none /sys
+mkdir -p /run/cairn-volumes /sys/block/nbd3; cd /run/cairn-volumes
+ln -s /dev/nbd3 disk.disk; touch disk.evidence; echo cairn:disk:1 > /sys/block/nbd3/backend
+echo '[ $1 = list-jobs ] && echo 1 $2 restart running || echo "$@"' > systemctl
+chmod +x systemctl; PATH=$PWD:$PATH
+${change}
+${execStop}`;
+      return tool("unshare", "-rm", "sh", "-ec", script);
+    };
+    expect(await restartAfter("")).toBe("");
+    for (const file of ["disk.evidence", "/sys/block/nbd3/backend"])
+      expect(await restartAfter(`rm ${file}`)).toBe("stop /srv/data\nstart --no-block /srv/data\n");
+  },
+);

@@ -229,6 +229,11 @@ async function serveDevice(
   process.on("SIGUSR2", async () => {
     if (isLeaving) return;
     isLeaving = true;
+    if (!device.isResumable) {
+      ctx.logLine(`stopping as at SIGTERM, since resuming ${link} needs Linux 5.14`);
+      if (!ctx.signal.aborted) process.kill(process.pid, "SIGTERM");
+      return;
+    }
     ctx.logLine(`flushing, and then leaving ${link} to the next process`);
     await socket.handOver(failover);
     // An orderly close would release an exclusive volume.

@@ -8,7 +8,7 @@ import { dirname, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import {
   devicePath,
-  evidencePath,
+  isResumableCommand,
   lockPath,
   mountablePath,
 } from "../../engine/client/attach/device.ts";
@@ -54,6 +54,7 @@ export async function printUnits(
   const [service, mount] = [`cairn-volume-${name}.service`, `${unitNameOf(dir)}.mount`];
   const guard = `cairn-device-${name}.service`;
   const abandon = selfCommand("volume", "attach", name, "--abandon").map(quoteUnitWord).join(" ");
+  const hasJob = (type: string): string => `systemctl list-jobs ${service} | grep -q " ${type} "`;
   const trust = new Trust();
   const words = selfCommand("volume", "attach", name, ...(await clusterWords(ctx, nodes, trust)));
   const variables = TLS_VARIABLES.flatMap((each) => {
@@ -83,8 +84,8 @@ ExecStartPre=-:sh -c 'mkdir -p "$0" && mountpoint -q "$0" || chattr +i "$0"' ${q
 ExecStart=:${words.map(quoteUnitWord).join(" ")}
 # At a restart, the process leaves the mounted device to its successor.
 RestartKillSignal=SIGUSR2
-# A stop unmounts first. So does the restart of a process that keeps no evidence, such as one of 0.7.0.
-ExecStop=-:sh -c 'if systemctl list-jobs ${service} | grep -q " stop " || [ ! -e ${evidencePath(name)} ]; then systemctl stop "$0"; fi' ${quoteUnitWord(dir)}
+# A stop unmounts first. If the device cannot be resumed, as before Linux 5.14, a restart unmounts and mounts again.
+ExecStop=-:sh -c 'if ${hasJob("stop")} || ! (${isResumableCommand(name)}); then systemctl stop "$0"; if ${hasJob("restart")}; then systemctl start --no-block "$0"; fi; fi' ${quoteUnitWord(dir)}
 # 7 is a dead device. Its mount and that mount's services stop, and it needs an operator.
 ExecStopPost=-:sh -c '[ "$EXIT_STATUS" != 7 ] || systemctl stop --no-block "$0"' ${quoteUnitWord(dir)}
 ${variables.join("")}Restart=always

@@ -29,7 +29,7 @@ export const devicePath = (name: string): string => `/dev/cairn/${name}`;
 export const socketPath = (name: string): string => `/run/cairn-volumes/${name}.sock`;
 /** The device link for mount units. It is outside /dev, where systemd would wait for udev to announce it. */
 export const mountablePath = (name: string): string => `/run/cairn-volumes/${name}.disk`;
-export const evidencePath = (name: string): string => `/run/cairn-volumes/${name}.evidence`;
+const evidencePath = (name: string): string => `/run/cairn-volumes/${name}.evidence`;
 /** The process that serves the device holds a lock on this file. */
 export const lockPath = (name: string): string => `/run/cairn-volumes/${name}.lock`;
 
@@ -76,10 +76,26 @@ export const unmount = (name: string): Promise<unknown> =>
 const sysPath = (device: string, file: string): string => `/sys/block/${basename(device)}/${file}`;
 const backendOf = (device: string): string =>
   readTextOrNull(sysPath(device, "backend"))?.trim() ?? "";
+/** A shell command that succeeds if a successor can resume the volume's device. */
+export const isResumableCommand = (name: string): string =>
+  `[ -e ${evidencePath(name)} ] && grep -qs . /sys/block/$(basename $(readlink ${mountablePath(name)}))/backend`;
 /** The file that saves the kernel's PID for the nbd device, to tell this connection from a later one. */
 const savedPidPath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
 /** The units of 0.7.0 disconnect the device of a killed process if this file names their invocation. */
 const invocationPath = (name: string): string => `/run/cairn-volumes/${name}.invocation`;
+
+const backendPrefix = (name: string): string => `cairn:${name}:`;
+
+/**
+ * Whether a device was set up for this volume. The PID counts only if there is no backend identifier,
+ * since older kernels show an arbitrary one once the process has ended.
+ */
+export const isOwnDevice = (
+  name: string,
+  { backend, pid }: { backend: string; pid: string | null },
+  savedPid: string | null,
+): boolean =>
+  pid !== null && (backend === "" ? pid === savedPid : backend.startsWith(backendPrefix(name)));
 
 /** Whether the device is mounted, or held by something such as LVM. */
 export async function isDeviceBusy(device: string): Promise<boolean> {
@@ -108,8 +124,8 @@ export class NbdDevice {
   /** Returns the device that an earlier process has left, or null. */
   static async find(name: string): Promise<NbdDevice | null> {
     const path = await readlink(mountablePath(name)).catch(() => null);
-    const pid = path && readTextOrNull(sysPath(path, "pid"));
-    if (path && pid !== null && pid === readTextOrNull(savedPidPath(name)))
+    const shown = path && { backend: backendOf(path), pid: readTextOrNull(sysPath(path, "pid")) };
+    if (shown && isOwnDevice(name, shown, readTextOrNull(savedPidPath(name))))
       return new NbdDevice(name, Number(basename(path).slice("nbd".length)));
     for (const link of [devicePath(name), mountablePath(name)]) await rm(link, { force: true });
     return null;
@@ -138,9 +154,14 @@ export class NbdDevice {
     return device;
   }
 
+  /** Whether a successor could tell that its evidence belongs to this device. */
+  get isResumable(): boolean {
+    return this.backend !== "";
+  }
+
   /** Returns the record from which the device can be resumed, or why there is none. */
   readRecord(): DeviceRecord | string {
-    if (this.backend === "") return "Cairn 0.7.0 or older, or a kernel before 5.14, has set it up";
+    if (!this.isResumable) return "Cairn 0.7.0 or older, or a kernel before 5.14, has set it up";
     if (!existsSync(devicePath(this.name))) return "it was disconnected";
     return readDeviceRecord(evidencePath(this.name), this.backend);
   }
@@ -149,6 +170,8 @@ export class NbdDevice {
   async adopt({ sizeBytes, ...socket }: { sizeBytes: number; socket?: number }): Promise<void> {
     const { index, backend } = this;
     await writeFile(invocationPath(this.name), process.env["INVOCATION_ID"] ?? "");
+    // The requests of a device that no process can resume must not wait for one.
+    if (!this.isResumable) return;
     await askNbdDriver("reconfigure", { index, backend, deadSeconds: DEAD_SECONDS, ...socket });
     // Unlike netlink's timeout, this one never fails a request or closes a socket. It stays at 30 s if /sys is read-only.
     await writeFile(sysPath(this.path, "queue/io_timeout"), String(RESEND_MS)).catch(() => {});
@@ -203,7 +226,7 @@ export async function claimDevice(name: string, attachment: Attachment): Promise
     if (await isDeviceBusy(left.path)) throw refusal;
   }
   const record = typeof found === "object" ? found : null;
-  const owner = record ?? { backend: `cairn:${name}:${randomUUID()}`, attachment };
+  const owner = record ?? { backend: backendPrefix(name) + randomUUID(), attachment };
   const file = new EvidenceFile(evidencePath(name), owner);
   const recorder = new EvidenceRecorder(file, record?.evidence ?? null);
   return { ...owner, device: record && left, recorder };
