@@ -2,8 +2,8 @@
  * The advice for a node that cannot start because of the owner or the mode of its files. It covers the
  * whole directory, since a mistake that has changed one file has usually changed them all.
  */
-import { existsSync, readdirSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, readdirSync, statSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellQuote } from "../../engine/base/text.ts";
 import { installWayOf } from "../../engine/node/os/installation.ts";
@@ -24,6 +24,11 @@ function isVacant(dir: string): boolean {
   }
 }
 
+/** The owner of a path, or of the nearest directory above it that this user can see. */
+function ownerOf(path: string): number {
+  return existsSync(path) ? statSync(path).uid : ownerOf(dirname(resolve(path)));
+}
+
 function ownerHint(path: string, dir: string): string {
   const way = installWayOf(dir);
   const user = `${process.getuid?.()}:${process.getgid?.()}`;
@@ -34,7 +39,7 @@ function ownerHint(path: string, dir: string): string {
   if (way === "kubernetes")
     return `give the pod's securityContext the fsGroup ${process.getgid?.()}, or give its volume to that user`;
   if (way === "container")
-    return `give the volume to the container's user with \`sudo chown -R ${user} PATH\` on the host, or run the container as the volume's owner (\`user:\` in a Compose file)`;
+    return `give the volume to the container's user with \`sudo chown -R ${user} PATH\` on the host, or run the container as the volume's owner: in a Compose file, add \`user: "${ownerOf(path)}"\``;
   return `the node runs as user ${process.getuid?.()}: run ${command}, and check that this user may enter the directories above`;
 }
 
