@@ -162,11 +162,18 @@ function checkSeed(kind: Kind, seed: number): number {
   return lossCount;
 }
 
+/** These tests only compute, at a low priority, so a busy machine slows them tenfold. */
+const TIMEOUT_MS = 1_200_000;
+
 for (const kind of KINDS)
-  test(`the rows of world ${kind.world} with faults of ${kind.nodes.join(" ")} agree with their worlds${kind.losing ? ", and report losses" : ""}`, () => {
-    const lossCounts = Array.from(
-      { length: kind.world === "node" ? Math.ceil(SEED_COUNT / 4) : SEED_COUNT },
-      (_, at) => checkSeed(kind, at + 1),
-    );
-    if (kind.losing !== undefined) expect(lossCounts[0]).toBeGreaterThan(0);
-  }, 300_000);
+  test(
+    `the rows of world ${kind.world} with faults of ${kind.nodes.join(" ")} agree with their worlds${kind.losing ? ", and report losses" : ""}`,
+    () => {
+      const lossCounts = Array.from(
+        { length: kind.world === "node" ? Math.ceil(SEED_COUNT / 4) : SEED_COUNT },
+        (_, at) => checkSeed(kind, at + 1),
+      );
+      if (kind.losing !== undefined) expect(lossCounts[0]).toBeGreaterThan(0);
+    },
+    TIMEOUT_MS,
+  );
