@@ -69,7 +69,7 @@ test("keys, versions and uploads outlive rotations, also on a node that was down
   await cluster.start("a", "b");
   expect(await bytesAt(sdkWith(cluster, 1, key), Bucket, "large")).toEqual(BODY);
   const rotated = await rotate(cluster);
-  expect(rotated.resealed).toEqual({ keys: 2, objects: 3 });
+  expect(rotated.resealed).toEqual({ keys: 2, objects: 3, rootAccounts: [] });
   expect(rotated.oldRootKeys).toEqual([expect.any(String), cluster.ready.s3.accessKey]);
 
   // No other node can hand c the secret: their files are gone.
