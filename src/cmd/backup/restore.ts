@@ -288,6 +288,9 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     );
   for (const { bucket, auditId } of restartedAudits)
     logLine(`the audit of ${bucket} begins again with the ID ${auditId}; tell its auditors`);
+  logLine(
+    "warning: every token, key and user that was revoked after this backup works again; revoke them again before you let clients in",
+  );
   logLine(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
   logLine(
     (placed ?? hosts) === undefined
