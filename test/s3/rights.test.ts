@@ -89,7 +89,11 @@ test("URLs and forms expire by the majority's time, and by the node's only witho
     if (agreedMs === null) time.reject(new EngineError("NOT_READY", "too few nodes answer"));
     else time.resolve(agreedMs);
     const deps = { timeMs: () => ownMs, monotonicMs: () => 0 };
-    const table = { deps, clock: { presentMs: () => time }, mover: { sharers: 1 } };
+    const table = {
+      deps,
+      clock: { polledMs: () => null, presentMs: () => time },
+      mover: { sharers: 1 },
+    };
     const options = {
       domain: null,
       health: () => ({ ready: true }),
@@ -182,7 +186,7 @@ test("a condition on time takes the majority's time, and fails the request witho
     const time = new Future<number>();
     if (agreedMs === null) time.reject(new EngineError("NOT_READY", "too few nodes answer"));
     else time.resolve(agreedMs);
-    Object.assign(call.services.table, { clock: { presentMs: () => time } });
+    Object.assign(call.services.table, { clock: { polledMs: () => null, presentMs: () => time } });
     if (policyNeedsTime(call, "docs")) await fetchAgreedTime(call);
     return new Permissions(call).allows({ action: "PutObject", key: "k" });
   };

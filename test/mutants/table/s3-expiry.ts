@@ -25,8 +25,8 @@ export const expiryMutants: readonly Mutant[] = [
   seeded("dated-by-gateway", ["present.offsetMs + deps.monotonicMs()", "deps.timeMs()"]),
   seeded("earlier-of-two-clocks", ["known ?? «high»", "low"]),
   seeded("later-of-two-clocks-passed", [
-    '(yield* this.bounds("steadyMs")).low',
-    '(yield* this.bounds("steadyMs")).high',
+    'this.bounds(yield* this.round(), "steadyMs").low',
+    'this.bounds(yield* this.round(), "steadyMs").high',
   ]),
   tested("earlier-time-forgotten", "expiry", "with one node down", ["known ?? high", "high"]),
   tested("surprise-accepted", "expiry", "own node was frozen", [

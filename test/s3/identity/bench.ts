@@ -41,7 +41,10 @@ export class Bench {
         return () => clearImmediate(timer);
       },
     },
-    clock: { presentMs: () => immediateTask(() => Date.now() + this.aheadMs) },
+    clock: {
+      polledMs: () => null,
+      presentMs: () => immediateTask(() => Date.now() + this.aheadMs),
+    },
     upgrader: { require: () => immediateTask(() => undefined) },
     mover: { sharers: 1 },
     commit: (command) => {

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import type { NodeId } from "../../../src/engine/base/ids.ts";
+import { presentMsIfKnown } from "../../../src/engine/s3/chunks/clock.ts";
 import { deletionOf, type S3Command } from "../../../src/engine/s3/metadata/commands.ts";
 import { DAY_MS } from "../../../src/engine/s3/metadata/lifecycle.ts";
 import { listVersions } from "../../../src/engine/s3/metadata/listing.ts";
@@ -66,6 +67,19 @@ class Vault extends S3Sim {
     const items = [deletionOf("k", versionIdOf(this.versions().at(-1)!))];
     this.wait([this.expire(via)]);
     return this.commit(via, { ...DELETE, ...this.named, items });
+  }
+
+  /** What a node knows of the time without waiting, before and after it has waited for the time. */
+  polledAround(via: NodeId) {
+    const seen = {};
+    const asked = this.clients.operate(via, "time", function* ({ clock }) {
+      seen.before = clock.polledMs();
+      seen.waited = yield* presentMsIfKnown(clock);
+      seen.after = clock.polledMs();
+      return "ok";
+    });
+    this.wait([asked]);
+    return seen;
   }
 
   restart(...ids: NodeId[]): void {
@@ -172,4 +186,16 @@ test("a node that hangs does not hold up writes while the other clocks differ by
   const fromMs = vault.world.nowMs;
   expect(vault.put(A, "a")).toBe("ok");
   expect(vault.world.nowMs - fromMs).toBeLessThan(500);
+});
+
+test("the time that needs no wait is the majority's, and is missing if the poll is old or the clocks differ", () => {
+  const vault = new Vault(3);
+  const startMs = vault.polledAround(A).waited;
+  vault.jump(DECADE_MS, A);
+  const { before, waited, after } = vault.polledAround(A);
+  expect([before, after]).toEqual([null, waited]);
+  expect(after - startMs).toBeWithin(0, 60_000);
+  vault.world.crashNode(C);
+  vault.jump(0);
+  expect(vault.polledAround(B)).toEqual({ before: null, waited: null, after: null });
 });

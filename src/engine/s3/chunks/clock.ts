@@ -106,12 +106,27 @@ export class AgreedClock {
 
   /** Returns a time that a majority's clocks have reached, for deciding expiry. Throws NOT_READY. */
   *passedMs(): Task<number> {
-    return (yield* this.bounds("steadyMs")).low;
+    return this.bounds(yield* this.round(), "steadyMs").low;
   }
 
   /** The time at which a default retention begins. Too late is as harmful as too early. Throws NOT_READY. */
   *presentMs(): Task<number> {
-    const { low, high } = yield* this.bounds("wallMs");
+    return this.presentBy(yield* this.round());
+  }
+
+  /** `presentMs` without the cost of a task, or null if the latest poll does not tell it at once. Hot path. */
+  polledMs(): number | null {
+    const round = this.round();
+    try {
+      return round.isDone ? this.presentBy(round.result()) : null;
+    } catch (error) {
+      if (error instanceof EngineError) return null;
+      throw error;
+    }
+  }
+
+  private presentBy(round: Round): number {
+    const { low, high } = this.bounds(round, "wallMs");
     if (high - low <= SPREAD_MS_MAX) return high;
     throw new EngineError(
       "NOT_READY",
@@ -176,9 +191,9 @@ export class AgreedClock {
     return this.last.round;
   }
 
-  private *bounds(of: keyof Reading): Task<{ low: number; high: number }> {
+  private bounds(round: Round, of: keyof Reading): { low: number; high: number } {
     const { deps } = this;
-    const bounds = boundsOf(yield* this.round(), of);
+    const bounds = boundsOf(round, of);
     if (bounds === null) throw tooFew();
     const at = (offsetMs: number): number => Math.max(0, Math.floor(offsetMs + deps.monotonicMs()));
     return { low: at(bounds.low), high: at(bounds.high) };

@@ -56,7 +56,8 @@ export function policyNeedsTime(call: S3Call, name: string): boolean {
 
 /** Fetches the cluster's agreed time. If that fails, only requests that are subject to a time condition fail. */
 export async function fetchAgreedTime(call: S3Call): Promise<void> {
-  call.agreedMs = await toPromise(presentMsIfKnown(call.services.table.clock));
+  const { clock } = call.services.table;
+  call.agreedMs = clock.polledMs() ?? (await toPromise(presentMsIfKnown(clock)));
 }
 
 /** Returns the time to check a presigned URL's or form's expiry against: the cluster's, or else this node's. */

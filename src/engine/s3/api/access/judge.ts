@@ -79,8 +79,16 @@ export class PolicyJudge {
       return tags;
     };
     const prefix = isObjectAction(action) ? undefined : key;
-    const named = { prefix, delimiter, versionId: versionId ?? undefined, etag };
-    return { call, headers, action, ...named, existingTags };
+    return {
+      call,
+      headers,
+      action,
+      prefix,
+      delimiter,
+      versionId: versionId ?? undefined,
+      etag,
+      existingTags,
+    };
   }
 
   holds(condition: Condition, context: PolicyContext): boolean {
