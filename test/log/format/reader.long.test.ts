@@ -145,10 +145,14 @@ test("property: any range returns entries within the byte limit, and at least on
         });
         expect(to > from && to <= end).toBe(true);
         if (to > from + 1) expect(bundle.length).toBeLessThanOrEqual(bytesMax);
-        if (to < end)
-          expect(encodeBundle(entriesOf(from, to + 1)).length).toBeGreaterThan(bytesMax);
+        // After a whole bundle, the range's part of the next one is taken whole or not at all.
+        const hasWholeBundle = from === 0 && to >= 256;
+        if (hasWholeBundle) expect([256, end]).toContain(to);
+        const next = hasWholeBundle ? end : to + 1;
+        if (to < end) expect(encodeBundle(entriesOf(from, next)).length).toBeGreaterThan(bytesMax);
       },
     ),
+    { examples: [[0, 258, 2_051]] },
   );
 });
 
