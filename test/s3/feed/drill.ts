@@ -54,7 +54,11 @@ export async function outageDrill(awayMs: number): Promise<string[]> {
   do await killLeader();
   while (performance.now() < untilMs);
   await burst();
-  const { problems } = await get<{ problems: string[] }>("a", "/overview");
+  // A leader stores why the webhook fails at its second turn, and so far each may have been killed before that.
+  const { problems } = await eventually(
+    () => get<{ problems: string[] }>("a", "/overview"),
+    (overview) => awayMs === 0 || overview.problems.some((text) => text.includes("be reached")),
+  );
   const takenCount = receiver.posts.length;
   comeBack();
   await eventually(
