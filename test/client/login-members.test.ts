@@ -1,7 +1,7 @@
 /** Which addresses a login keeps, gains and loses as the members change. */
 import { expect, test } from "bun:test";
 import { Trust } from "../../src/engine/calls/client-trust.ts";
-import { addressesWith, advertisedAddresses } from "../../src/engine/client/login-members.ts";
+import { addressesWith, advertisedAddresses } from "../../src/engine/client/login/members.ts";
 
 const at = (host) => `https://${host}:7102`;
 const listed = (...hosts) => hosts.map((id) => ({ id, admin: at(id) }));

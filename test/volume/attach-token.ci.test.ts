@@ -3,7 +3,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
-import { isLaterBundle } from "../../src/engine/client/login-authority.ts";
+import { isLaterBundle } from "../../src/engine/client/login/authority.ts";
 import { laneOfName } from "../../src/engine/volume/lanes.ts";
 import { NBD_KNOCK, OPTION, OPTION_REPLY } from "../../src/engine/volume/nbd/protocol.ts";
 import { eventually } from "../cluster/eventually.ts";

@@ -5,7 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
 import { chosenToken, isUrl } from "../../engine/client/addresses.ts";
-import { logIn } from "../../engine/client/log-in.ts";
+import { logIn } from "../../engine/client/login/log-in.ts";
 import {
   chooseLogin,
   currentLoginName,
@@ -14,7 +14,7 @@ import {
   readLogins,
   savedAuthorityPath,
   saveLogin,
-} from "../../engine/client/logins.ts";
+} from "../../engine/client/login/logins.ts";
 import { newestCluster } from "../../engine/config/running-clusters.ts";
 import { parseEndpoint } from "../../engine/os/endpoint.ts";
 import { KEY_FILE_LIMIT, readStream, readText } from "../../engine/os/read-whole.ts";

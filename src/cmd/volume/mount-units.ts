@@ -19,7 +19,7 @@ import {
   rosterFromUrls,
 } from "../../engine/client/attach/nodes.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { hasLogin } from "../../engine/client/logins.ts";
+import { hasLogin } from "../../engine/client/login/logins.ts";
 import { selfCommand } from "../../engine/os/self.ts";
 import { stateFolder } from "../../engine/os/state-folder.ts";
 import type { Context } from "../cli/spec.ts";

@@ -24,8 +24,7 @@ import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../os/read-whole.ts"
 import { chosenToken, clusterFromAddresses, environmentToken, isAddressList } from "./addresses.ts";
 import { noteImpliedCluster, noteRivalClusters } from "./implied-cluster.ts";
 import { localNodeDir } from "./local-node.ts";
-import { followAuthority } from "./login-authority.ts";
-import { followMembers } from "./login-members.ts";
+import { followAuthority } from "./login/authority.ts";
 import {
   accessOfLogin,
   currentLoginName,
@@ -33,7 +32,8 @@ import {
   isLoginDue,
   loginCommandOf,
   readLogin,
-} from "./logins.ts";
+} from "./login/logins.ts";
+import { followMembers } from "./login/members.ts";
 import { reachableBaseUrl } from "./reach.ts";
 
 /** A node as a client sees it. Unknown fields are null. */

@@ -13,7 +13,7 @@ import {
   LOCATE_MS,
   resolveCluster,
 } from "./cluster.ts";
-import { followMembers } from "./login-members.ts";
+import { followMembers } from "./login/members.ts";
 import { reachableBaseUrl } from "./reach.ts";
 
 /** If all given nodes fail with these errors, discovery throws, since every later request would fail too. */

@@ -2,14 +2,14 @@
  * The first contact with a cluster, for `cairn login`: it settles whom to trust before the token is
  * sent, tries the token, and learns the other members' addresses.
  */
-import { EngineError } from "../base/errors.ts";
-import { Trust } from "../calls/client-trust.ts";
-import { consoleSeenFrom } from "../health/overview.ts";
-import { speaksPlainHttp } from "./addresses.ts";
-import { requestCluster } from "./ask-in-turn.ts";
-import { clusterOfUrls, fetchLocations, trusted } from "./cluster.ts";
-import { addressesWith, advertisedAddresses } from "./login-members.ts";
+import { EngineError } from "../../base/errors.ts";
+import { Trust } from "../../calls/client-trust.ts";
+import { consoleSeenFrom } from "../../health/overview.ts";
+import { speaksPlainHttp } from "../addresses.ts";
+import { requestCluster } from "../ask-in-turn.ts";
+import { clusterOfUrls, fetchLocations, trusted } from "../cluster.ts";
 import type { Login } from "./logins.ts";
+import { addressesWith, advertisedAddresses } from "./members.ts";
 
 const HINTS = {
   token:

@@ -6,7 +6,7 @@
 import { existsSync } from "node:fs";
 import { mkdir, readdir, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { EngineError } from "../base/errors.ts";
+import { EngineError } from "../../base/errors.ts";
 import {
   flag,
   optional,
@@ -15,14 +15,14 @@ import {
   schemaErrorIn,
   text,
   texts,
-} from "../base/shape.ts";
-import { shellQuote } from "../base/text.ts";
-import type { ClusterAccess } from "../calls/client-trust.ts";
-import { parseObject } from "../calls/http-answer.ts";
-import { AUTHORITY_FILE } from "../config/auto-tls-files.ts";
-import { CONFIG_LIMIT, readBytes, readText } from "../os/read-whole.ts";
-import { replaceFile } from "../os/replace-file.ts";
-import { stateFolder } from "../os/state-folder.ts";
+} from "../../base/shape.ts";
+import { shellQuote } from "../../base/text.ts";
+import type { ClusterAccess } from "../../calls/client-trust.ts";
+import { parseObject } from "../../calls/http-answer.ts";
+import { AUTHORITY_FILE } from "../../config/auto-tls-files.ts";
+import { CONFIG_LIMIT, readBytes, readText } from "../../os/read-whole.ts";
+import { replaceFile } from "../../os/replace-file.ts";
+import { stateFolder } from "../../os/state-folder.ts";
 
 const LOGIN_FILE = "login.json";
 /** The file with the chosen login's name. No login's name begins with a dot. */

@@ -3,14 +3,14 @@
  * (docs/design/tls.md). Its token may prove nothing, so it asks while the saved authority is still trusted.
  */
 import { X509Certificate } from "node:crypto";
-import { callAdminPort, catchEngineError } from "../calls/admin-client.ts";
-import { PEM_LIMIT } from "../calls/authorities.ts";
-import type { Trust } from "../calls/client-trust.ts";
-import { isOwnAuthority } from "../config/auto-tls-files.ts";
-import { certificatesOf } from "../log/format/pem.ts";
-import type { AdminNode } from "../operations/admin-calls.ts";
-import { readText } from "../os/read-whole.ts";
-import { replaceFile } from "../os/replace-file.ts";
+import { callAdminPort, catchEngineError } from "../../calls/admin-client.ts";
+import { PEM_LIMIT } from "../../calls/authorities.ts";
+import type { Trust } from "../../calls/client-trust.ts";
+import { isOwnAuthority } from "../../config/auto-tls-files.ts";
+import { certificatesOf } from "../../log/format/pem.ts";
+import type { AdminNode } from "../../operations/admin-calls.ts";
+import { readText } from "../../os/read-whole.ts";
+import { replaceFile } from "../../os/replace-file.ts";
 
 /** The authorities of a bundle, newest first. There are none if any of them is not a cluster's own. */
 function ownAuthoritiesIn(pem: string): string[] {

@@ -1,11 +1,11 @@
 /**
  * Keeps a login's addresses in step with the cluster's members (docs/reference/access.md).
  */
-import type { nodeLocationSchema } from "../admin/answers.ts";
-import type { ReceivedJson } from "../base/shape.ts";
-import { memberFingerprint } from "../calls/fingerprint.ts";
+import type { nodeLocationSchema } from "../../admin/answers.ts";
+import type { ReceivedJson } from "../../base/shape.ts";
+import { memberFingerprint } from "../../calls/fingerprint.ts";
+import { type RelayNode, reachableBaseUrl } from "../reach.ts";
 import { changeLogin, type Login } from "./logins.ts";
-import { type RelayNode, reachableBaseUrl } from "./reach.ts";
 
 type Location = {
   readonly node: RelayNode;
