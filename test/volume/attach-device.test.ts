@@ -130,3 +130,19 @@ test.skipIf(process.platform !== "linux")(
     closeSync(fd);
   },
 );
+
+test.skipIf(process.platform !== "linux")(
+  "a cut fails the sends of a kernel whose socket is full (needs Linux)",
+  async () => {
+    const bench = new Bench();
+    bench.open("a");
+    const { fd, cut } = await openKernelSocket("v", bench.granted);
+    const fill = (): void => {
+      for (;;) writeSync(fd, Buffer.alloc(65_536));
+    };
+    expect(fill).toThrow("EAGAIN");
+    cut();
+    expect(fill).toThrow("EPIPE");
+    closeSync(fd);
+  },
+);

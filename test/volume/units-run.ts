@@ -49,6 +49,9 @@ cairn volume create own --size 64M --exclusive --cluster /var/lib/cairn --timeou
 
 const KILL = "systemctl kill --kill-whom=main --signal=KILL cairn-volume-far";
 const IS_FAILED = "systemctl --failed | grep cairn-volume-far";
+/** It lies after the file system, and is more than `attach` takes in an outage. So the kernel's socket fills up. */
+const LARGE_WRITE = "dd if=/dev/zero of=/dev/cairn/far bs=32M seek=2 count=1 oflag=direct";
+const IN_FLIGHT = "/sys/block/$(basename $(readlink /dev/cairn/far))/inflight";
 const PF_MEMALLOC_NOIO = 0x8_0000;
 
 /** Waits until each service has synced a new line, and checks that the bare directories are empty. */
@@ -92,13 +95,17 @@ async function killAttach(guest: DebianGuest, cluster: VolumeCluster): Promise<v
 async function loseCluster(guest: DebianGuest, cluster: VolumeCluster): Promise<void> {
   await guest.run("systemd-run -p KillMode=none sh -c 'cd /srv/own && exec sleep 1d'");
   await guest.run("cp /opt/required /opt/synced");
+  await cluster.run("volume", "resize", "far", "96M");
+  await guest.until(`[ $(blockdev --getsize64 /dev/cairn/far) = ${96 * MIB} ]`);
   await cluster.kill(...cluster.ids);
+  await guest.run(`systemd-run -p KillMode=none ${LARGE_WRITE}`);
+  await guest.until(`[ $(awk '{ print $2 }' ${IN_FLIGHT}) -gt 16 ]`);
   const { seconds, log } = await guest.shutDown();
   doesNotMatch(log, /Processes still around/);
   match(log, /no node serves the volume/);
   match(log, /the device is in use/);
   say(
-    `a shutdown took ${seconds} s without the cluster, and with a stray process on the other mount`,
+    `a shutdown took ${seconds} s without the cluster, amid a large write, and with a stray process on the other mount`,
   );
   await guest.boot();
   await guest.until("journalctl -b -u after | grep 'Operation not permitted'");

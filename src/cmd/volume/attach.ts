@@ -230,6 +230,7 @@ async function watchDevice(
       awaitsUnmount: ctx.signal.aborted && existsSync(devicePath(name)),
     };
     await watchdog.check(health).catch(async (error) => {
+      claim.socket?.cut();
       await claim.device?.fail();
       throw error;
     });
@@ -247,6 +248,7 @@ async function serveDevice(
   const { name } = ctx.args;
   const link = devicePath(name);
   const socket = await openKernelSocket(name, granted);
+  claim.socket = socket;
   try {
     await claim.device?.adopt({ socket: socket.fd, sizeBytes: granted.sizeBytes });
     claim.device ??= await NbdDevice.connect(name, claim.backend, socket.fd, granted);

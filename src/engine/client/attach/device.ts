@@ -15,6 +15,7 @@ import type { ExportOffer } from "../../volume/attach/finder.ts";
 import { EXPORT_FLAG } from "../../volume/nbd/protocol.ts";
 import type { Attachment } from "../../volume/owner/clients/generations.ts";
 import { type DeviceRecord, EvidenceFile, readDeviceRecord } from "./evidence-file.ts";
+import type { KernelSocket } from "./kernel-socket.ts";
 import { askNbdDriver } from "./netlink.ts";
 
 /** How long the kernel waits for a new socket. It is ten years, since the kernel has no value for "always". */
@@ -203,6 +204,8 @@ export class NbdDevice {
 export type DeviceClaim = {
   /** The device that an earlier process has left, or null until a new one is connected. */
   device: NbdDevice | null;
+  /** The socket on which this process serves the device, once it does. */
+  socket?: KernelSocket;
   readonly backend: string;
   /** A successor keeps its predecessor's ID and run, so it need not wait for an exclusive volume. */
   readonly attachment: Attachment;

@@ -15,7 +15,7 @@ import { clientHandlers, startSession } from "./socket-server.ts";
 const AF_UNIX = 1;
 /** SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC on Linux. */
 const SOCKET_TYPE = 0x1 | 0x800 | 0x8_0000;
-const [SOL_SOCKET, SO_SNDBUFFORCE, SHUT_RD] = [1, 32, 0];
+const [SOL_SOCKET, SO_SNDBUFFORCE, SHUT_RD, SHUT_RDWR] = [1, 32, 0, 2];
 /** The send buffer at a handover, which must take all the last replies in one call. */
 const LAST_REPLIES_BYTES = 64 * 1_024 * 1_024;
 const QUIET_MS = 5;
@@ -56,6 +56,11 @@ export type KernelSocket = {
   readonly served: { sizeBytes: number };
   /** Answers and flushes all requests, and takes no more. The process must exit as soon as it resolves. */
   handOver(failover: FailoverGateway): Promise<void>;
+  /**
+   * Fails the kernel's sends. One that waits for room in the socket holds a lock that a disconnect of the
+   * device needs, and no signal ends that wait.
+   */
+  cut(): void;
 };
 
 /** Serves a granted export on a new socket pair. */
@@ -69,11 +74,15 @@ export async function openKernelSocket(
   const [own = -1, theirs = -1] = pair;
   const served = { name, description: name, sizeBytes, isReadOnly };
   const opened = Promise.withResolvers<HoldingSocket>();
-  const handlers = clientHandlers((socket) => {
+  let isOpen = true;
+  const open = (socket: Bun.Socket<ClientSocket>): void => {
     const client = new HoldingSocket(socket);
     socket.data = client;
     startSession(client, connection, served, { isStructured: false, hasContext: false });
     opened.resolve(client);
+  };
+  const handlers = clientHandlers(open, () => {
+    isOpen = false;
   });
   if (
     own < 0 ||
@@ -96,5 +105,7 @@ export async function openKernelSocket(
     client.write(concatBytes(...held));
     client.onDrain();
   };
-  return { fd: theirs, served, handOver };
+  // A closed socket's descriptor may belong to something else by now.
+  const cut = (): void => void (isOpen && libc.shutdown(own, SHUT_RDWR));
+  return { fd: theirs, served, handOver, cut };
 }
