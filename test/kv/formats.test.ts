@@ -98,6 +98,17 @@ test("a token's grants for volumes are written and read as they were first relea
   expect(tokenOf(bench.view, "app")).toMatchObject({ oldHash: token.hash, volumes: token.volumes });
 });
 
+test("the lease clock and a lease's stamp are written and read as they were first released", () => {
+  const bench = new Bench().upgraded().finalized();
+  bench.run({ kind: "grant", id: 1n, ttlSeconds: 60 });
+  bench.term.monotonicMs = 20_000;
+  bench.run({ kind: "expire" });
+  expect(rowLines(bench)).toBe(fixture("kv-v3-lease-clock"));
+  bench.term.memory = new Map();
+  const left = bench.run({ kind: "time-to-live", id: 1n, wantsKeys: false });
+  expect(left).toMatchObject({ leftSeconds: 40 });
+});
+
 test("a recovery raises the revision and compacts, also if the upgrade comes after it", () => {
   const bench = new Bench().upgraded();
   bench.run(put("a", "1"));

@@ -238,7 +238,7 @@ export const kvResultCodec = messages({
     { revision: u53, ttlSeconds: u53, leftSeconds: u53, keys: list(key, REQUEST_KEYS_MAX) },
   ],
   failed: [7, { fault: choice(FAULTS) }],
-  /** Each lease's TTL in request order, or 0 if there is no such lease. */
+  /** Each lease's TTL in request order, or 0 if there is no such lease. The leases after these must be asked again. */
   renewed: [8, { revision: u53, ttlsSeconds: list(u53, RENEWALS_MAX) }],
   /** The number of keys that a finished bulk delete removed from each key range. */
   removed: [10, { revision: u53, counts: list(u53, NESTED_OPS_MAX) }],

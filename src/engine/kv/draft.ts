@@ -146,6 +146,7 @@ export class ProposalDraft extends Overlay implements KvView {
       leaseCount: state.leaseCount,
       headsAfter: state.headsAfter,
       removal: removal ?? state.removal,
+      leaseClockMs: state.leaseClockMs,
     };
     if (removal !== null) {
       this.put(rowKeys.event(revision), eventPartRow.encode({ bytes, changes, isLast: false }));

@@ -1,20 +1,13 @@
 /**
- * Leases (docs/design/revisions.md). The store has each lease and its keys. Only the leader's memory
- * has the deadlines, so a new leader starts every lease's time afresh. Renewals and expiries are
- * commands that see all proposed writes, so they are totally ordered.
+ * Leases (docs/design/revisions.md). The store has each lease and its keys, and lease-clock.ts
+ * keeps their deadlines. Renewals and expiries are commands that see all proposed writes, so they
+ * are totally ordered.
  */
 import { invariant } from "../base/invariant.ts";
 import type { View } from "../paxos/services/view.ts";
 import { prefixEnd } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import {
-  clearDeadline,
-  deadlineOf,
-  emptyDeadlines,
-  expiredLeases,
-  type LeaseDeadlines,
-  setDeadline,
-} from "./deadlines.ts";
+import { clearDeadline, deadlineOf, expiredLeases } from "./deadlines.ts";
 import {
   deleteCostBytes,
   INLINE_ROWS_MAX,
@@ -22,6 +15,14 @@ import {
   NEXT_PROPOSAL,
   type ProposalDraft,
 } from "./draft.ts";
+import {
+  isStampedAtGrant,
+  leaderLeasesOf,
+  restartLease,
+  resumeLease,
+  stampFor,
+  tickLeaseClock,
+} from "./lease-clock.ts";
 import { WorkBudget } from "./range.ts";
 import { leasedKeys } from "./removal.ts";
 import { type Lease, leaseIdIn, leaseRow, REQUEST_KEYS_MAX, rowKeys } from "./schema.ts";
@@ -38,34 +39,9 @@ const EXPIRE_BYTES = 512 * 1_024;
 const LISTED_BYTES_MAX = 4 * 1_024 * 1_024;
 const LEASES_END = prefixEnd(rowKeys.leases);
 
-type Clock = {
-  /** The deadlines of all leases that this leader has seen, which may include revoked ones. */
-  readonly deadlines: LeaseDeadlines;
-  /** Leases that may be gone, half revoked, or without the key that they were made for. */
-  readonly doubtful: Set<bigint>;
-  /** The next lease row that this leader must load, or null once it has loaded all leases. */
-  unread: Uint8Array | null;
-};
-
-function clockOf({ term: { memory, monotonicMs } }: ProposalDraft): Clock {
-  if (!memory.has("kv"))
-    memory.set("kv", {
-      deadlines: emptyDeadlines(monotonicMs),
-      doubtful: new Set(),
-      unread: rowKeys.leases,
-    });
-  return memory.get("kv") as Clock;
-}
-
-function restart(draft: ProposalDraft, id: bigint, { ttlSeconds }: Lease, earliestMs = 0): number {
-  const deadlineMs = Math.max(earliestMs, draft.term.monotonicMs + ttlSeconds * 1_000);
-  setDeadline(clockOf(draft).deadlines, id, deadlineMs);
-  return deadlineMs;
-}
-
 /** Flags the leases that this proposal ended or took keys from, so that the next `expireLeases` checks them. */
 export function flagVacatedLeases(draft: ProposalDraft): void {
-  for (const id of draft.vacated) clockOf(draft).doubtful.add(id);
+  for (const id of draft.vacated) leaderLeasesOf(draft).doubtful.add(id);
 }
 
 function storedLease({ view }: KvView, id: bigint): Lease | null {
@@ -131,30 +107,43 @@ export function grantLease(
 ): KvResult {
   const { state } = draft;
   mustBeGrantable(draft, id);
+  const deadlineMs = restartLease(draft, id, ttlSeconds);
   const lease = {
     ttlSeconds,
     owner,
     isEnding: false,
     isOfKey: (isOfKey && state.headsAfter !== null) || null,
+    stampMs: isStampedAtGrant(ttlSeconds) ? stampFor(draft, deadlineMs) : null,
   };
   draft.put(rowKeys.lease(id), leaseRow.encode(lease));
   draft.state = { ...state, leaseCount: state.leaseCount + 1 };
-  restart(draft, id, lease);
   return reply(draft, lease);
 }
 
+/**
+ * Renews leases, and erases their stamps. The result may cover only the first of them, if the disks have
+ * no room for more.
+ */
 export function renewKvLeases(
   draft: ProposalDraft,
   ids: readonly bigint[],
   caller: string,
 ): KvResult {
   draft.meter.spend(ids.length, 0);
-  const ttlsSeconds = ids.map((id) => {
-    const lease = liveLease(draft, id, caller, "write");
+  const { deadlines } = leaderLeasesOf(draft);
+  // A refusal must come before the first write.
+  const leases = ids.map((id) => [id, liveLease(draft, id, caller, "write")] as const);
+  const ttlsSeconds: number[] = [];
+  for (const [id, lease] of leases) {
     // A lease with this ID and a longer TTL may already be in a proposal that this draft cannot see.
-    if (lease !== null) restart(draft, id, lease, deadlineOf(clockOf(draft).deadlines, id));
-    return lease?.ttlSeconds ?? 0;
-  });
+    if (lease !== null) restartLease(draft, id, lease.ttlSeconds, deadlineOf(deadlines, id));
+    if (lease !== null && lease.stampMs !== null) {
+      if (draft.opsLeft <= 0 && ttlsSeconds.length === 0) throw NEXT_PROPOSAL;
+      if (draft.opsLeft <= 0) break;
+      draft.put(rowKeys.lease(id), leaseRow.encode({ ...lease, stampMs: null }));
+    }
+    ttlsSeconds.push(lease?.ttlSeconds ?? 0);
+  }
   return { kind: "renewed", revision: draft.state.revision, ttlsSeconds };
 }
 
@@ -167,7 +156,7 @@ export function timeToLive(
   // As in etcd, any caller may read a lease's remaining TTL.
   const lease = liveLease(draft, id, wantsKeys ? caller : "", "read");
   if (lease === null) return reply(draft, null);
-  const deadlineMs = deadlineOf(clockOf(draft).deadlines, id) ?? restart(draft, id, lease);
+  const deadlineMs = resumeLease(draft, id, lease);
   const keys: Uint8Array[] = [];
   const meter = new WorkBudget(REQUEST_KEYS_MAX, LISTED_BYTES_MAX);
   for (const key of wantsKeys ? leasedKeys(draft, id) : []) {
@@ -241,13 +230,13 @@ function isOver(draft: ProposalDraft, id: bigint, lease: Lease): boolean {
 
 /** Revokes expired leases. The proposal may be discarded, so a deadline stays until its lease's row is gone. */
 export function expireLeases(draft: ProposalDraft): KvResult {
-  const clock = clockOf(draft);
-  const { deadlines, doubtful } = clock;
+  const leases = leaderLeasesOf(draft);
+  const { deadlines, doubtful } = leases;
   const { monotonicMs } = draft.term;
-  load(draft, clock);
+  load(draft);
   const opCount = draft.ops.length;
   const { bytes } = draft.meter;
-  let more = clock.unread !== null;
+  let more = leases.unread !== null;
   for (const ids of [expiredLeases(deadlines, monotonicMs), doubtful])
     for (const id of ids) {
       const isEnough =
@@ -273,23 +262,41 @@ export function expireLeases(draft: ProposalDraft): KvResult {
           more = true;
         }
     }
+  if (!stampUnheard(draft)) more = true;
+  tickLeaseClock(draft);
   return { kind: "done", revision: draft.state.revision, more };
 }
 
-function load(draft: ProposalDraft, clock: Clock): void {
-  if (clock.unread === null) return;
-  const rows = draft.view.range(clock.unread, LEASES_END);
-  clock.unread = null;
+/** Stamps the inherited leases that were not renewed within their grace. Returns whether none is left. */
+function stampUnheard(draft: ProposalDraft): boolean {
+  const { unheard } = leaderLeasesOf(draft);
+  for (const id of expiredLeases(unheard, draft.term.monotonicMs)) {
+    if (draft.meter.isSpent || draft.opsLeft <= 0 || draft.ops.length > EXPIRE_OPS) return false;
+    draft.meter.spend(1, 0);
+    clearDeadline(unheard, id);
+    const lease = storedLease(draft, id);
+    if (lease === null) continue;
+    const stampMs = stampFor(draft, resumeLease(draft, id, lease));
+    if (stampMs !== null) draft.put(rowKeys.lease(id), leaseRow.encode({ ...lease, stampMs }));
+  }
+  return true;
+}
+
+function load(draft: ProposalDraft): void {
+  const leases = leaderLeasesOf(draft);
+  if (leases.unread === null) return;
+  const rows = draft.view.range(leases.unread, LEASES_END);
+  leases.unread = null;
   let count = 0;
   for (const { key, value } of rows) {
     if (++count > LOAD_COUNT) {
-      clock.unread = key;
+      leases.unread = key;
       return;
     }
     const id = leaseIdIn(key);
     const lease = leaseRow.decode(value);
-    if (deadlineOf(clock.deadlines, id) === undefined) restart(draft, id, lease);
-    if (lease.isEnding || lease.isOfKey !== null) clock.doubtful.add(id);
+    resumeLease(draft, id, lease);
+    if (lease.isEnding || lease.isOfKey !== null) leases.doubtful.add(id);
   }
 }
 

@@ -133,6 +133,8 @@ const stateFields = {
   /** When format 3 began. Keys written later keep their metadata (head) and their value in separate rows. */
   headsAfter: addedField(1, struct({ version: u53, revision: u53 })),
   removal: addedField(2, struct(removalFields)),
+  /** The lease clock (lease-clock.ts), or null for 0. Only a cluster of format 8 has one. */
+  leaseClockMs: addedField(3, u53),
 };
 export type KvState = Infer<typeof stateFields>;
 const stateRow = record("kv state", stateFields);
@@ -215,6 +217,8 @@ const leaseFields = {
   isEnding: flag,
   /** Format 3: whether a put on `/kv/` created the lease for one key. Such a lease ends once it has no key. */
   isOfKey: addedField(1, flag),
+  /** The lease's deadline on the lease clock, or null if it may have been renewed since. Only a cluster of format 8 has one. */
+  stampMs: addedField(2, u53),
 };
 export type Lease = Infer<typeof leaseFields>;
 export const leaseRow = record("kv lease", leaseFields);
@@ -259,5 +263,6 @@ export function revisionJumpOps(
   const fromClock = isFromClock ? MULTIPLES.map((multiple) => multiple * version) : [];
   const revision =
     fromClock.find((each) => each > state.revision) ?? state.revision + LOST_REVISIONS_MAX;
-  return [putState({ ...state, revision, compacted: revision })];
+  // The lost history may have renewed any lease. With the clock at 0, each has its whole time again.
+  return [putState({ ...state, revision, compacted: revision, leaseClockMs: null })];
 }

@@ -79,6 +79,7 @@ export const revisionedKvService: PaxosService = {
     const state = kvStateIfAny(chosen);
     if (state === null) return null;
     // Evaluate against the chosen and the proposed state. The replies differ only if the leases differ.
+    // The term has no room for a write, so a renewal that must erase a stamp is deferred or cut short.
     const [now, later] = [chosen, proposed].map(
       (view) =>
         proposalOf(new ProposalDraft(view, 0, state, term)).evaluate(command, true)?.outcome,
@@ -137,6 +138,7 @@ function upgrade(body: Upgrade, view: View, version: number): CommandResult {
         leaseCount: 0,
         headsAfter,
         removal: null,
+        leaseClockMs: null,
       }),
     ],
     outcome: done({ kind: "done", revision, more: false }),

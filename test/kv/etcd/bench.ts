@@ -17,6 +17,7 @@ import { revisionedKvService } from "../../../src/engine/kv/service.ts";
 import type { KvView } from "../../../src/engine/kv/stored.ts";
 import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
 import { initialMap, putMap } from "../../../src/engine/paxos/cluster/cluster-map.ts";
+import { FINALIZE_OPS } from "../../../src/engine/paxos/cluster/finalized.ts";
 import {
   type FrozenState,
   frozenState,
@@ -106,6 +107,12 @@ export class Bench {
 
   upgraded(format = KV_FORMAT): this {
     this.propose(upgradeTo(format, ["a", "b"]));
+    return this;
+  }
+
+  /** Gives the cluster the format of this release. */
+  finalized(): this {
+    addToOverlay(this.layer, ++this.version, FINALIZE_OPS);
     return this;
   }
 

@@ -7,6 +7,7 @@ import { nextBelow, nextChance, pickRandom, prng } from "../../../src/engine/bas
 import { type KvCommand, type KvResult, kvRequestOf } from "../../../src/engine/kv/commands.ts";
 import { changesAt, currentKeyState, entryAt } from "../../../src/engine/kv/stored.ts";
 import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
+import { FINALIZE_OPS } from "../../../src/engine/paxos/cluster/finalized.ts";
 import { type PaxosCall, PaxosCluster } from "../../../src/engine/sim/paxos/world.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
 import { put, remove, resultOf, span, txn, upgradeTo } from "./bench.ts";
@@ -42,6 +43,8 @@ function runSeed(seed: number): readonly [number, number, number] {
   const must = (holds: boolean, what: string): void => {
     if (!holds) throw new Error(`seed ${seed}: ${what}`);
   };
+  // With these rows, a new leader stamps the leases that it does not hear of.
+  if (seed % 4 !== 0) cluster.foundingOps.push(...FINALIZE_OPS);
   cluster.startNodes();
   runFor(world, 3_000);
   // A third of the seeds each: format 2, format 3, and the step between them amid the faults.

@@ -3,6 +3,7 @@ import type { Mutant } from "../mutant.ts";
 
 const API = "kv/etcd/api";
 const FORMATS = "kv/formats";
+const LEASE_CLOCK = "kv/lease-clock";
 const PORT = "kv/etcd/port";
 const SERVICES = "kv/etcd/services";
 const REMOVAL = "kv/removal";
@@ -52,7 +53,27 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.renewal-forgotten",
     test: [SERVICE, "expires with its keys"],
-    edits: [["if («lease !== null») restart(draft, id, lease,", "false"]],
+    edits: [["if («lease !== null») restartLease(draft, id,", "false"]],
+  },
+  {
+    name: "kv.renewal-keeps-stamp",
+    test: [LEASE_CLOCK, "ends early"],
+    edits: [["lease !== null && «lease.stampMs !== null»", "false"]],
+  },
+  {
+    name: "kv.lease-without-grace",
+    test: [LEASE_CLOCK, "grace"],
+    edits: [["Math.max(graceEndMs, leftUntilMs)", "leftUntilMs"]],
+  },
+  {
+    name: "kv.stamp-beside-old-release",
+    test: [LEASE_CLOCK, "until the cluster is finalized"],
+    edits: [["clusterFormatOf(draft.before) < SAFE_DEFAULTS_FORMAT", "false"]],
+  },
+  {
+    name: "kv.recovery-keeps-lease-clock",
+    test: [LEASE_CLOCK, "recovery"],
+    edits: [["compacted: revision, leaseClockMs: «null»", "state.leaseClockMs"]],
   },
   {
     name: "kv.lease-of-another-token",

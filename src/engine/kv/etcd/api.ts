@@ -269,10 +269,15 @@ export class EtcdApi {
 
   private async renew(requests: readonly EtcdMessage[], caller: KvCaller): Promise<EtcdMessage[]> {
     const ids = requests.map((request) => bigintField(request["ID"]));
-    const result = await this.deps.store.command({ kind: "renew", ids }, caller.name);
-    invariant(result.kind === "renewed", "a renewal is answered with times");
-    const header = this.header(result.revision);
-    return ids.map((id, at) => ({ header, ID: int64(id), TTL: result.ttlsSeconds[at] }));
+    const answers: EtcdMessage[] = [];
+    while (ids.length > 0) {
+      const result = await this.deps.store.command({ kind: "renew", ids: [...ids] }, caller.name);
+      invariant(result.kind === "renewed", "a renewal is answered with times");
+      const header = this.header(result.revision);
+      for (const [at, id] of ids.splice(0, result.ttlsSeconds.length).entries())
+        answers.push({ header, ID: int64(id), TTL: result.ttlsSeconds[at] });
+    }
+    return answers;
   }
 
   private async timeToLive(

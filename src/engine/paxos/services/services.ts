@@ -85,9 +85,9 @@ export type PaxosService = {
   readonly seesBatch?: boolean;
   /** Starts a stateful evaluation of one proposal. If it returns one, that is used instead of `evaluate`. */
   begin?(view: View, version: number, term: LeaderTerm): BatchEvaluator | null;
-  /** Whether a command never writes, and is to be answered without waiting for a disk. */
+  /** Whether a command seldom writes, and is to be answered without waiting for a disk. */
   isUrgent?(body: WireRequest): boolean;
-  /** Answers a command without queueing it, from the `chosen` state. Null if `proposed` writes would change that. */
+  /** Answers a command without queueing it, from the `chosen` state. Null if `proposed` writes would change that, or if it must write. */
   answerAhead?(
     command: PaxosCommand,
     chosen: View,
