@@ -283,7 +283,13 @@ const requestRows: Rows<WireRequest> = {
 
 const register = { head: maybeHead, epoch: u53, primary: name };
 const answerRows: Rows<Answer> = {
-  "witness.answered": { oldSize: u53, size: u53, status: u32, body: bytes(1_000) },
+  "witness.answered": {
+    oldSize: u53,
+    size: u53,
+    status: u32,
+    body: bytes(1_000),
+    retryAfterMs: fc.option(u32),
+  },
   "volume.map": { map: fc.option(volumeMap) },
   "volume.name": { isRetired: fc.boolean() },
   "volume.maps": {

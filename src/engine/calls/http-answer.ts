@@ -43,3 +43,10 @@ export function parseErrorBody(body: JsonFields | null, prefix = ""): EngineErro
     hint: hintFitsCause === true && typeof hint === "string" ? escapeLine(hint) : null,
   });
 }
+
+/** Parses `Retry-After` into milliseconds. It has seconds, or a date by the server's clock (RFC 9110, 10.2.3). */
+export function retryAfterMsOf(header: (name: string) => unknown): number {
+  const text = String(header("retry-after") ?? "");
+  if (/^\d+$/.test(text)) return 1_000 * Number(text);
+  return Date.parse(text) - (Date.parse(String(header("date"))) || Date.now()) || 0;
+}

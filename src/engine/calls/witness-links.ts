@@ -9,14 +9,19 @@ import { EngineError } from "../base/errors.ts";
 import { missingWitnesses } from "../log/format/policy.ts";
 import { WITNESS_ANSWER_BYTES_MAX } from "../log/format/witness.ts";
 import type { WitnessPolicy } from "../log/merge/config.ts";
-import { WITNESS_TIMEOUT_TEXT, WITNESS_WAIT_MS } from "../log/merge/publish/witnessing.ts";
+import {
+  RETRY_AFTER_MS_MAX,
+  WITNESS_TIMEOUT_TEXT,
+  WITNESS_WAIT_MS,
+} from "../log/merge/publish/witnessing.ts";
 import { fetchErrorText, isLoopback } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../wire/messages.ts";
 import type { OpenTransport } from "../wire/transport.ts";
+import { retryAfterMsOf } from "./http-answer.ts";
 
 type Answered = AnswerOf<"witness.answered">;
-type Reply = Pick<Answered, "status" | "body">;
+type Reply = Pick<Answered, "status" | "body" | "retryAfterMs">;
 type Exchange = { readonly url: string; readonly answer: Promise<Answered> };
 
 const ANSWER_LIMIT = { of: "a witness's answer", bytesMax: WITNESS_ANSWER_BYTES_MAX };
@@ -28,8 +33,8 @@ export class WitnessLinks {
   /** For each witness, the request whose reply has not yet been delivered to the `dist` step. */
   private readonly exchanges = new Map<string, Exchange>();
   private readonly inFlight = new Set<AbortController>();
-  /** When each witness last replied to a probe, by URL. */
-  private readonly probedMs = new Map<string, number>();
+  /** When each witness that has replied to a probe may get the next one, by URL. */
+  private readonly nextProbeMs = new Map<string, number>();
   private readonly timeoutMs: number;
 
   constructor(timeoutMs = WITNESS_WAIT_MS) {
@@ -85,20 +90,20 @@ export class WitnessLinks {
 
   /** Whether enough witnesses for the quorum answer this machine at all. */
   async reachesQuorum({ witnesses, quorum }: WitnessPolicy): Promise<boolean> {
-    const { probedMs } = this;
-    for (const [url, atMs] of probedMs)
-      if (performance.now() - atMs > PROBE_EVERY_MS) probedMs.delete(url);
+    const { nextProbeMs } = this;
+    for (const [url, atMs] of nextProbeMs) if (performance.now() > atMs) nextProbeMs.delete(url);
     const probe = async ({ url }: { url: string }): Promise<void> => {
-      if (!probedMs.has(url) && (await this.get(`${url}/add-checkpoint`)).status !== 0)
-        probedMs.set(url, performance.now());
+      if (nextProbeMs.has(url)) return;
+      const { status, retryAfterMs } = await this.get(`${url}/add-checkpoint`);
+      const waitMs = Math.max(PROBE_EVERY_MS, retryAfterMs ?? 0);
+      if (status !== 0) nextProbeMs.set(url, performance.now() + waitMs);
     };
     await Promise.all(witnesses.map(probe));
-    const reached = witnesses.filter(({ url }) => probedMs.has(url));
+    const reached = witnesses.filter(({ url }) => nextProbeMs.has(url));
     return missingWitnesses(quorum, new Set(reached.map(({ vkey }) => vkey))) === null;
   }
 
   private async send(url: string, params: { method: string; body?: Uint8Array }): Promise<Reply> {
-    const answered = (status: number, body: Uint8Array): Reply => ({ status, body });
     const request = new AbortController();
     const timer = setTimeout(() => request.abort(), this.timeoutMs);
     this.inFlight.add(request);
@@ -118,12 +123,15 @@ export class WitnessLinks {
       });
       const text = parts === null ? utf8("") : await readStream(parts, "its answer", ANSWER_LIMIT);
       const isRedirect = status >= 300 && status < 400;
-      return answered(status, isRedirect ? utf8(headers.get("location") ?? "") : text);
+      const body = isRedirect ? utf8(headers.get("location") ?? "") : text;
+      const askedMs = retryAfterMsOf((name) => headers.get(name));
+      const retryAfterMs = askedMs > 0 ? Math.min(askedMs, RETRY_AFTER_MS_MAX) : null;
+      return { status, body, retryAfterMs };
     } catch (cause) {
       const why = cause instanceof EngineError ? cause.message : fetchErrorText(cause);
-      const reply = answered(0, utf8(request.signal.aborted ? WITNESS_TIMEOUT_TEXT : why));
+      const body = utf8(request.signal.aborted ? WITNESS_TIMEOUT_TEXT : why);
       request.abort(); // ends an answer that is too long
-      return reply;
+      return { status: 0, body, retryAfterMs: null };
     } finally {
       clearTimeout(timer);
       this.inFlight.delete(request);

@@ -57,13 +57,6 @@ type RetryOptions = Omit<RetryPolicy, "waitMs" | "progress"> & {
   readonly beforeRepeat?: (() => Promise<void>) | undefined;
 };
 
-/** Parses `Retry-After` into milliseconds. It has seconds, or a date by the server's clock (RFC 9110, 10.2.3). */
-export function retryAfterMsOf(header: (name: string) => unknown): number {
-  const text = String(header("retry-after") ?? "");
-  if (/^\d+$/.test(text)) return 1_000 * Number(text);
-  return Date.parse(text) - (Date.parse(String(header("date"))) || Date.now()) || 0;
-}
-
 /** The details of an HTTP error response. `s3Code` comes from an S3 error document, which a proxy's page lacks. */
 type Refusal = {
   readonly status: number;

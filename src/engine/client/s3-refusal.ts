@@ -6,10 +6,11 @@ import type { IncomingMessage } from "node:http";
 import { lenientText } from "../base/bytes.ts";
 import type { ErrorCode } from "../base/errors.ts";
 import { escapeLine } from "../base/text.ts";
+import { retryAfterMsOf } from "../calls/http-answer.ts";
 import { clockGapText, WRONG_CLOCK_HINT } from "../calls/request-failures.ts";
 import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
 import { leaderError, reasonOfRefusal } from "../s3/api/errors.ts";
-import { HttpRefusal, retryAfterMsOf } from "./retry.ts";
+import { HttpRefusal } from "./retry.ts";
 
 const TEXT_LENGTH_MAX = 300;
 const CODES: Readonly<Record<number, ErrorCode>> = {

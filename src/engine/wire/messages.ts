@@ -9,6 +9,7 @@
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import { EngineError, errorCodeOf } from "../base/errors.ts";
 import {
+  addedField,
   bytes,
   fixed,
   flag,
@@ -186,7 +187,16 @@ export const answers = messages({
     },
   ],
   /** A witness's HTTP response to `witness.add` (`WitnessAnswer` in `log/witness.ts`). */
-  "witness.answered": [121, { oldSize: u53, size: u53, status: u32, body: bytes(NOTE_BYTES_MAX) }],
+  "witness.answered": [
+    121,
+    {
+      oldSize: u53,
+      size: u53,
+      status: u32,
+      body: bytes(NOTE_BYTES_MAX),
+      retryAfterMs: addedField(1, u32),
+    },
+  ],
   ...paxosAnswers,
   ...syncAnswers,
   ...volumeAnswers,

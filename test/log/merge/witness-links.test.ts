@@ -33,6 +33,22 @@ function ask(links: WitnessLinks, url: string, size = 1) {
 }
 
 describe("requests", () => {
+  test.each([
+    [{ "retry-after": "60" }, 60_000],
+    [
+      { "retry-after": "Fri, 01 Jan 2027 00:02:00 GMT", date: "Fri, 01 Jan 2027 00:00:00 GMT" },
+      120_000,
+    ],
+    [{ "retry-after": "9".repeat(400) }, 600_000],
+    [{ "retry-after": "Fri, 01 Jan 1999 00:00:00 GMT" }, null],
+    [{ "retry-after": "soon" }, null],
+    [{}, null],
+  ])("an answer carries its Retry-After, up to a limit (%#)", async (headers, retryAfterMs) => {
+    await using server = serve(() => new Response("", { status: 429, headers }));
+    const request = { url: server.url.origin, oldSize: 0, size: 1, body: utf8("") };
+    expect(await new WitnessLinks().post(request)).toMatchObject({ status: 429, retryAfterMs });
+  });
+
   test("a request outlives its run, and its answer goes to the next run, which sends nothing", async () => {
     const [seen, gate] = [[] as string[], Promise.withResolvers<void>()];
     await using server = serve(async (request) => {

@@ -81,7 +81,14 @@ const askedOf = (bench: Bench, n: number) =>
   );
 
 /** Answers the last request to that witness; with `size`, as if it were an earlier one. */
-function answer(bench: Bench, n: number, status: number, text: string, size = SIZE): void {
+function answer(
+  bench: Bench,
+  n: number,
+  status: number,
+  text: string,
+  size = SIZE,
+  retryAfterMs: number | null = null,
+): void {
   const { to = P, requestId = 0, oldSize = 0 } = askedOf(bench, n).at(-1) ?? {};
   bench.message(to, requestId, {
     kind: "witness.answered",
@@ -89,6 +96,7 @@ function answer(bench: Bench, n: number, status: number, text: string, size = SI
     size,
     status,
     body: utf8(text),
+    retryAfterMs,
   });
   bench.storeAll();
 }
@@ -110,6 +118,21 @@ function published(bench: Bench): string | null {
 const signed = fromUtf8(headOf(SIZE).note);
 const errorsIn = (bench: Bench): (string | null)[] =>
   readWitnessFile(bench.snap, base).witnesses.map(({ error }) => error);
+
+test.each([SIZE, SIZE - 1])(
+  "a witness is not asked again before its Retry-After, even if the quorum needs it (size %d)",
+  (size) => {
+    const first = run("all");
+    answer(first, 2, 200, lineOf(2));
+    answer(first, 1, 429, "slow down", size, 60_000);
+    expect([askedOf(first, 1).length, published(first)]).toEqual([1, null]);
+    const after = (ms: number): Bench => run("all", { disk: first.disk, timeMs: 1_000_000 + ms });
+    for (const ms of [100, 30_000, 59_999]) expect(askedOf(after(ms), 1)).toEqual([]);
+    const last = after(60_000);
+    answer(last, 1, 200, lineOf(1));
+    expect(published(last)).toBe(signed + lineOf(1) + lineOf(2));
+  },
+);
 
 describe("one run", () => {
   test("the quorum publishes at once, with the witness's own line only", () => {

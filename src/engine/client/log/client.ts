@@ -8,7 +8,12 @@ import { existsSync } from "node:fs";
 import { EngineError } from "../../base/errors.ts";
 import { Trust } from "../../calls/client-trust.ts";
 import { fetchNode } from "../../calls/fetch-node.ts";
-import { boundedBody, parseErrorBody, parseObject } from "../../calls/http-answer.ts";
+import {
+  boundedBody,
+  parseErrorBody,
+  parseObject,
+  retryAfterMsOf,
+} from "../../calls/http-answer.ts";
 import { requestFailure } from "../../calls/request-failures.ts";
 import { cosignerName } from "../../log/format/cosignature.ts";
 import { parseVkey, type Vkey } from "../../log/format/note.ts";
@@ -22,7 +27,7 @@ import {
   timeoutPerNode,
 } from "../cluster.ts";
 import { followRedirects } from "../redirects.ts";
-import { HttpRefusal, retryAfterMsOf } from "../retry.ts";
+import { HttpRefusal } from "../retry.ts";
 
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */
 const READ_BYTES_MAX = 17 * 1_024 * 1_024;

@@ -115,7 +115,14 @@ export class Witnesses {
     if (conduct === "late" && previous !== null) return [{ kind: "answer", id, body: previous }];
     const answer = (status: number, text: string): Out => {
       const { oldSize, size } = body;
-      state.previous = { kind: "witness.answered", oldSize, size, status, body: utf8(text) };
+      state.previous = {
+        kind: "witness.answered",
+        oldSize,
+        size,
+        status,
+        body: utf8(text),
+        retryAfterMs: null,
+      };
       return { kind: "answer", id, body: state.previous };
     };
     const { origin, logPublicKey: publicKey } = this.log;

@@ -5,7 +5,7 @@
  */
 
 import type { FileChange, Snapshot } from "../../../base/effects.ts";
-import { list, orNull, text, uint } from "../../../base/shape.ts";
+import { list, optional, orNull, text, uint } from "../../../base/shape.ts";
 import type { MergeConfig } from "../config.ts";
 import { readMergeFile, replaceFile } from "../files.ts";
 
@@ -17,6 +17,8 @@ export type WitnessRecord = {
   readonly error: string | null;
   /** When the witness last cosigned or failed. */
   readonly timeMs: number;
+  /** How long after `timeMs` the witness has asked to be left alone. */
+  readonly retryAfterMs?: number | undefined;
 };
 
 export type WitnessFile = {
@@ -33,7 +35,13 @@ export const putWitnessFile = (config: MergeConfig, file: WitnessFile): FileChan
 
 const witnessFileShape = {
   withheld: orNull(text),
-  witnesses: list({ name: text, size: orNull(uint), error: orNull(text), timeMs: uint }),
+  witnesses: list({
+    name: text,
+    size: orNull(uint),
+    error: orNull(text),
+    timeMs: uint,
+    retryAfterMs: optional(uint),
+  }),
   note: text,
 };
 

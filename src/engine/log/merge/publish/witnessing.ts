@@ -22,6 +22,8 @@ import type { WitnessFile, WitnessRecord } from "./witness-file.ts";
 export const WITNESS_WAIT_MS = 5_000;
 /** The retry delay for a witness that failed, if the others can form the quorum. */
 const RETRY_DELAY_MS = 2_000;
+/** The longest `Retry-After` that is honoured, since the log may publish nothing meanwhile. */
+export const RETRY_AFTER_MS_MAX = 600_000;
 /** An idle log's checkpoint is cosigned again at this age, which shows that it is still the newest. */
 const REFRESH_MS = 600_000;
 /** How far a cosignature's timestamp may lag our clock. An audit gains little from an older timestamp. */
@@ -106,8 +108,14 @@ export function requestCosignatures(
   own.timeMs = timeMs;
   const canSpare =
     lacking(own, ({ line, record }) => line !== null || record.error === null) === null;
-  const due = own.requests.filter(({ line, record }) => {
-    const ageMs = Math.abs(timeMs - record.timeMs);
+  const ageMsOf = (record: WitnessRecord): number => Math.abs(timeMs - record.timeMs);
+  // Keys that share a URL share its `Retry-After`.
+  const resting = own.requests
+    .filter(({ record }) => ageMsOf(record) < (record.retryAfterMs ?? 0))
+    .map(({ witness }) => witness.url);
+  const due = own.requests.filter(({ witness, line, record }) => {
+    const ageMs = ageMsOf(record);
+    if (resting.includes(witness.url)) return false;
     if (record.error !== null) return !canSpare || ageMs >= RETRY_DELAY_MS;
     return line === null || ageMs >= REFRESH_MS;
   });
@@ -161,7 +169,9 @@ export function applyWitnessReply(
     checkpointBody({ origin, size, root }),
     request.witness.vkey,
   );
-  const mayAsk = request.requestCount < REQUEST_COUNT_MAX;
+  const retryAfterMs = verdict.kind === "failed" ? (body.retryAfterMs ?? undefined) : undefined;
+  request.record = { ...request.record, retryAfterMs };
+  const mayAsk = request.requestCount < REQUEST_COUNT_MAX && retryAfterMs === undefined;
   const again = (): WitnessEffect[] => (mayAsk ? [ask(run, own, request, snap)] : []);
   if (verdict.kind === "cosigned") {
     request.record = { ...request.record, size, error: null, timeMs };
