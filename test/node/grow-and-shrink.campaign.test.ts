@@ -178,7 +178,7 @@ test("two lost members are removed, and the rest keep the same data", async () =
   });
 });
 
-test("a running member that is removed reports it and no longer counts; a removal that loses the majority is refused", async () => {
+test("a running member that is removed exits and no longer counts; a removal that loses the majority is refused", async () => {
   expect((await cairn("node", "add", "f", "--yes")).status).toBe(0);
   expect((await cairn("node", "remove", "f", "--yes")).status).toBe(0); // it never came
   expect(await members()).toBe("ade");
@@ -187,9 +187,9 @@ test("a running member that is removed reports it and no longer counts; a remova
   ).toBe(0); // knows no folder
   expect(await members()).toBe("ae");
   await eventually(
-    async () => (await fetch(`${d.admin}/health`)).text(),
-    (text) => text.includes("it is no longer a member of the cluster"),
-    20_000,
+    () => healthOf(d),
+    (status) => status === 0,
+    30_000,
   );
   await eventually(() => !knows(live.node(0).dir, "d"), Boolean, 20_000);
   await eventually(

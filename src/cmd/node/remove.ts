@@ -1,8 +1,8 @@
 /**
  * `cairn node remove`: permanently removes a member from a running cluster (docs/operations.md).
  * Its roles, chunks and mirrors go to the other members first. They then commit the removal, drop
- * the node from their configs and stop linking to it. If it is running, it reports that it is no
- * longer a member. Never stops its process or touches its directory.
+ * the node from their configs and stop linking to it. If it is running, it learns of that and
+ * exits. Never touches its directory.
  */
 
 import { fetchStatuses } from "../../engine/client/cluster.ts";
@@ -77,7 +77,7 @@ export const nodeRemove = command({
     const { version, isChecked } = removed;
     await ctx.answer(
       { id, version },
-      `${id} is no longer a member; stop it if it is running. You can delete its directory${isChecked ? "" : " once `cairn s3 scrub` succeeds"}`,
+      `${id} is no longer a member, and exits if the others reach it. You can delete its directory${isChecked ? "" : " once `cairn s3 scrub` succeeds"}`,
     );
   },
 });

@@ -6,6 +6,8 @@
 import type { MemberKeys } from "../../admin/operate.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { peerListCheck } from "../../operations/join/peer-list.ts";
+import { OwnRemoval } from "../../operations/members/decided.ts";
+import type { ClusterMap } from "../../paxos/cluster/cluster-map.ts";
 import type { EventLog, LineLogger } from "../events/event-log.ts";
 import { AddressUpdater } from "../join/member-moves.ts";
 import type { Peer } from "../join/settings.ts";
@@ -22,6 +24,8 @@ type Parts = {
   readonly events: EventLog;
   readonly logLine: LineLogger;
   cutLinks(members: readonly NodeId[]): void;
+  /** Stops the node without an error. */
+  stop(): void;
 };
 
 export class MemberWatch {
@@ -42,7 +46,13 @@ export class MemberWatch {
     const { node } = config;
     const isWhole = (): boolean => !replica.sync().synchronizing;
     const take = (edit: EditConfig): Promise<unknown> => this.relink(config.take(edit));
-    const decided = watchDecidedMembers(disk, node, { isWhole, take, logLine });
+    const removal = new OwnRemoval(node.self.name, replica.birth);
+    const sawMap = (map: ClusterMap): void => {
+      if (!removal.check(map)) return;
+      logLine(`${node.self.name} was removed from the cluster, and stops`, "info");
+      this.parts.stop();
+    };
+    const decided = watchDecidedMembers(disk, node, { isWhole, take, sawMap, logLine });
     const moves = new AddressUpdater({ node, listed, events, take });
     this.decided = decided;
     this.moves = moves;

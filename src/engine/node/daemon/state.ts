@@ -80,6 +80,7 @@ export class DaemonState {
       events: this.events,
       logLine: options.logLine,
       cutLinks: (members) => this.cutLinks(members),
+      stop: () => void this.close(),
     });
     this.stalls = new StallWatch(this.events);
     this.lifecycle = new Lifecycle(this.node, this.stalls, () => {

@@ -23,6 +23,7 @@ import {
   addressOf,
   changedRoles,
   MEMBER_CHECK_MS,
+  REMOVAL_GRACE_CHECKS,
   removedMembersIn,
 } from "../../operations/members/decided.ts";
 import { INVITEE_ROLES } from "../../operations/members/roles.ts";
@@ -42,13 +43,12 @@ import type { LineLogger } from "../events/event-log.ts";
 import { type EditConfig, roleHoldersOf, sameKeys } from "../live-config.ts";
 import type { Disk } from "../store/disk.ts";
 
-/** A removed member stays connected for this many checks, so that it can learn of its removal. */
-const REMOVAL_GRACE_CHECKS = 5;
-
 export type MembershipHooks = {
   /** Whether the store is complete. During a sync it is not, and cannot be trusted. */
   isWhole(): boolean;
   take(edit: EditConfig): Promise<unknown>;
+  /** Receives the committed map at each check. */
+  sawMap?(map: ClusterMap): void;
   readonly logLine: LineLogger;
 };
 
@@ -73,13 +73,10 @@ export function watchDecidedMembers(
   const passed = new Set<string>();
   /** How many checks have seen each member as removed. */
   const farewells = new Map<NodeId, number>();
-  let wasMember = false;
   const poll = async (): Promise<void> => {
     if (!hooks.isWhole()) return;
-    const { map, isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
-    if (wasMember && !isMember)
-      hooks.logLine(`${node.self.name} is no longer a member of the cluster: stop it`);
-    wasMember = isMember;
+    const { map, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
+    if (map !== null) hooks.sawMap?.(map);
     const failures: unknown[] = [];
     /**
      * A failure does not hold up the other members, and is retried: it may be waiting for the
@@ -170,7 +167,6 @@ function read<T>(disk: Pick<Disk, "snapshot">, work: (snap: Snapshot) => T): T {
 type Taken = { readonly member: MemberKeys; readonly isNew: boolean; readonly edit: EditConfig };
 type Decided = {
   readonly map: ClusterMap | null;
-  readonly isMember: boolean;
   readonly taken: readonly Taken[];
   readonly removed: readonly NodeId[];
 };
@@ -178,13 +174,12 @@ type Decided = {
 /** Compares the membership in the replicated store with the node's config. Throws STORE_CORRUPT. */
 function decidedIn(snap: Snapshot, node: Watched): Decided {
   const raw = snap.get("replicated", replicatedKeys.clusterMap());
-  if (raw === undefined) return { map: null, isMember: false, taken: [], removed: [] };
+  if (raw === undefined) return { map: null, taken: [], removed: [] };
   const map = decodeMap(raw);
   const known = node.members.map(({ name }) => name);
   const others = [...new Set([...known, ...addressed(snap)])].filter((id) => id !== node.self.name);
   return {
     map,
-    isMember: anyMemberOf(map, node.self.name) !== null,
     taken: others.flatMap((id) => takenOf(snap, node, id, map) ?? []),
     removed: removedMembersIn(snap, map, node.self.name, known),
   };

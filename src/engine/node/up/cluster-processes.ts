@@ -198,7 +198,8 @@ export class ClusterProcesses {
     const last = await reported;
     this.running.delete(node.id);
     this.ends.set(node.id, startFailure(node, last, child));
-    if (this.isStopping) return;
+    // A node ends without an error or a signal only when it was removed from the cluster.
+    if (this.isStopping || child.exitCode === 0) return;
     let waitMs = performance.now() - startedMs > HEALTHY_MS ? RESTART_FIRST_MS : delayMs;
     const next = this.options.restart
       ? `restarting it in ${waitMs} ms`
