@@ -215,6 +215,17 @@ test("requests that wait are bounded", async () => {
   await driver.close();
 });
 
+test("clients that fill every place leave room for the peers whose messages they wait for", async () => {
+  const { core } = obedient();
+  const driver = openDriver({ core, disk: new HandDisk().disk, connect: nowhere });
+  const flood = (from: NodeId): Promise<unknown> =>
+    Promise.race(Array.from({ length: 20_000 }, () => driver.request(from, [])));
+  await expect(flood(CLIENT)).rejects.toMatchObject({ code: "LOG_BUSY" });
+  expect(await driver.request(nodeId("b"), [say("chosen")])).toBe("chosen");
+  await expect(flood(nodeId("b"))).rejects.toMatchObject({ code: "LOG_BUSY" });
+  await driver.close();
+});
+
 test("a request without an answer expires, and frees its slot", async () => {
   const { core } = obedient();
   const driver = openDriver({ core, disk: new HandDisk().disk, connect: nowhere, requestMs: 90 });

@@ -7,7 +7,7 @@
 
 import type { Clocks, Core, Db, Effect, EventBody } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import type { NodeId } from "../base/ids.ts";
+import { CLIENT, type NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
 import { afterRest } from "../os/beat.ts";
 import { monotonicMs } from "../os/clock.ts";
@@ -20,6 +20,8 @@ import type { Disk, DiskWrite } from "./store/disk.ts";
  * under any load.
  */
 const REQUESTS_OPEN_MAX = 16_384;
+/** Members have this many further places, since the waiting clients need their messages to get an answer. */
+const MEMBER_REQUESTS_MAX = 16_384;
 /**
  * The time, on top of the caller's own timeout, after which an unanswered request is rejected. A core
  * may drop a request that came too late, or whose write found no space.
@@ -171,12 +173,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
 
   request(from: NodeId, body: Request, timeoutMs?: number): Promise<Reply> {
     if (this.ending !== null) return Promise.reject(endingError(this.ending));
-    if (this.waiters.size >= REQUESTS_OPEN_MAX)
+    const countMax = REQUESTS_OPEN_MAX + (from === CLIENT ? 0 : MEMBER_REQUESTS_MAX);
+    if (this.waiters.size >= countMax)
       return Promise.reject(
-        new EngineError(
-          "LOG_BUSY",
-          `${this.waiters.size} requests are open, at most ${REQUESTS_OPEN_MAX}`,
-        ),
+        new EngineError("LOG_BUSY", `${this.waiters.size} requests are open, at most ${countMax}`),
       );
     const { promise, resolve, reject } = Promise.withResolvers<Reply>();
     const id = ++this.lastRequestId;
