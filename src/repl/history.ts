@@ -3,11 +3,12 @@
  * before it runs, so a hang-up loses none, and several prompts can share the file. Read and write
  * errors are ignored, since they must never keep the REPL from working.
  */
+
 import { appendFileSync, mkdirSync } from "node:fs";
-import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { readText, SCENARIO_LIMIT } from "../engine/os/read-whole.ts";
 import { replaceFile } from "../engine/os/replace-file.ts";
+import { stateFolder } from "../engine/os/state-folder.ts";
 
 /** The number of REPL history lines that are kept. */
 export const HISTORY_COUNT_MAX = 1_000;
@@ -19,8 +20,7 @@ const LINE_LENGTH_MAX = 4_096;
  * experiment on real data.
  */
 export function historyFile(isLive: boolean): string {
-  const state = process.env["XDG_STATE_HOME"] || join(homedir(), ".local", "state");
-  return join(state, "cairn", isLive ? "live-history" : "repl-history");
+  return join(stateFolder(), isLive ? "live-history" : "repl-history");
 }
 
 /** Reads the history, newest line first as readline expects, and trims the file if it has grown long. */

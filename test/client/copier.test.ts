@@ -2,11 +2,12 @@
 import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { Copier, type CopyPlan } from "../../src/engine/client/copier/copier.ts";
 import { DirectorySide } from "../../src/engine/client/copier/directory.ts";
 import { nameFilterOf } from "../../src/engine/client/copier/filter.ts";
+import { SourceDisks } from "../../src/engine/client/copier/source-disks.ts";
 import { type Tree, treeOf, writeTree } from "../s3/trees.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "copier-"));
@@ -22,15 +23,27 @@ function benchOf(sources: Tree, targets: Tree, followsLinks = false) {
   const { signal } = new AbortController();
   const source = new DirectorySide(from, { signal, followsLinks });
   const target = new DirectorySide(to, { signal, removesDrafts: true });
+  /** The machine's tables. `mounts` has the root of each mount by its point. */
+  const machine = { mounts: { "/": "/" } as Record<string, string>, fstab: "" };
+  const read = (path: string): string =>
+    path === "/etc/fstab"
+      ? machine.fstab
+      : Object.entries(machine.mounts)
+          .map(
+            ([point, top]) =>
+              `1 1 8:1 ${top} ${point.replaceAll(" ", "\\040")} rw - ext4 /dev/a rw\n`,
+          )
+          .join("");
   const sync = async (plan: Partial<CopyPlan> = {}) => {
     const copier = new Copier({
+      disks: new SourceDisks(from, join(root, "state"), read),
       ...{ source, target, signal, filter: filterOf(), keeps: "same-content", deletesExtra: true },
       ...{ moves: false, isDryRun: false, report: async () => {}, ...plan },
     });
     await copier.copyTree();
     return copier.tally;
   };
-  return { root, from, to, source, target, sync };
+  return { root, from, to, source, target, sync, machine };
 }
 
 test.each([
@@ -111,7 +124,9 @@ test.each<[string, Tree, Tree]>([
   ["many new stray files", filesOf("log", 30), filesOf("2026/", 3)],
   ["an empty file that the disk has too", { ".keep": "" }, { ".keep": "", photo: "photo" }],
   ["a file that an earlier run copied", NOTE, { ...NOTE, ...filesOf("2026/", 11) }],
-  ["the same beside one large file", NOTE, { ...NOTE, image: "x".repeat(141) }],
+  ["two files that the disk has too", filesOf("a", 2), { ...filesOf("a", 2), ...filesOf("b", 6) }],
+  ["many files that the disk has too", HOME, { ...HOME, ...filesOf("2026/", 61) }],
+  ["a copied stray file beside one large file", NOTE, { ...NOTE, image: "x".repeat(141) }],
   ["a stray file in a subfolder", { ...HOME, "d/log": "up" }, { ...HOME, ...filesOf("d/", 3) }],
   ["an empty file in a subfolder", { ...HOME, "d/.keep": "" }, { ...HOME, "d/photo": "photo" }],
   ["an excluded file in a subfolder", { ...HOME, "d/a.tmp": "a" }, { ...HOME, "d/photo": "" }],
@@ -131,14 +146,76 @@ test.each<[string, Tree, Tree]>([
     { "index.html": "newer", ...filesOf("assets/new", 20), "css/new": "b" },
     { "index.html": "old", ...filesOf("assets/old", 40), "css/old": "a" },
   ],
-  ["a removed subfolder", { index: "index" }, { index: "index", ...filesOf("old/", 10) }],
-  ["a removed large subfolder", filesOf("a", 11), { ...filesOf("a", 11), ...filesOf("b/", 200) }],
+  ["a removed subfolder", filesOf("a", 5), { ...filesOf("a", 5), ...filesOf("old/", 10) }],
   ["a renamed subfolder", { a: "", ...filesOf("new/", 30) }, { a: "", ...filesOf("old/", 30) }],
   ["a deletion among empty files", filesOf("a", 1, ""), filesOf("a", 3, "")],
 ])("%s needs no option", async (_, sources, saved) => {
   const { to, sync } = benchOf(sources, saved);
   await sync();
   expect(treeOf(to)).toEqual(sources);
+});
+
+test.each(["", "my disk/", "link/"])(
+  "nothing is deleted below the folder %j while its disk is away, however much is left",
+  async (below) => {
+    const { root, from, to, sync, machine } = benchOf(HOME, {}, true);
+    const point = below === "link/" ? join(root, "mnt") : resolve(from, below);
+    writeTree(point, { ...HOME, photo: "photo" });
+    if (below === "link/") symlinkSync(point, join(from, "link"));
+    machine.mounts[point] = "/";
+    await sync({ deletesExtra: false });
+    const saved = Object.keys(treeOf(to));
+    delete machine.mounts[point];
+    rmSync(join(point, "photo"));
+    // Neither of these runs forgets the disk.
+    await sync({ deletesExtra: false });
+    await sync({ allowsEmptySource: true, isDryRun: true });
+    await expect(sync()).rejects.toThrow(
+      `nothing is mounted on ${point}, and --delete would remove 1 file`,
+    );
+    expect(Object.keys(treeOf(to))).toEqual(saved);
+    expect(await sync({ allowsEmptySource: true })).toMatchObject({ deleted: 1 });
+    rmSync(join(point, "home/0"));
+    expect(await sync()).toMatchObject({ deleted: 1 });
+  },
+);
+
+test("a disk whose mount point went with it is missed, and other folders may still lose files", async () => {
+  const { from, sync, machine } = benchOf({ ...HOME, "usb/photo": "photo" }, {});
+  machine.mounts[join(from, "usb")] = "/";
+  await sync();
+  delete machine.mounts[join(from, "usb")];
+  for (const name of ["usb", "home/0"]) rmSync(join(from, name), { recursive: true });
+  expect(await sync({ filter: filterOf("-usb") })).toMatchObject({ deleted: 1 });
+  await expect(sync()).rejects.toThrow("nothing is mounted on");
+});
+
+test("a disk of /etc/fstab is missed at the first run", async () => {
+  const { root, sync, machine } = benchOf(HOME, { ...HOME, photo: "photo" });
+  machine.fstab = `# /dev/b ${root}/from ext4\n/dev/c none swap sw\n  UUID=1\t${root}/ ext4 nofail 0 2\r\n`;
+  await expect(sync()).rejects.toThrow(`nothing is mounted on ${root},`);
+  machine.mounts[root] = "/";
+  expect(await sync()).toMatchObject({ deleted: 1 });
+});
+
+test("most files may go only while the source is on the mounts of an earlier run", async () => {
+  const { from, sync, machine } = benchOf({ ...filesOf("a", 11), ...filesOf("b/", 200) }, {});
+  machine.mounts[from] = "/";
+  await sync();
+  rmSync(join(from, "b"), { recursive: true });
+  // This is what a container sees when the disk behind its folder is not mounted on the host.
+  machine.mounts[from] = "/mnt/photos";
+  await expect(sync()).rejects.toThrow("has only 11 files");
+  machine.mounts[from] = "/";
+  expect(await sync()).toMatchObject({ deleted: 200 });
+});
+
+test("a record that is damaged or cannot be written stops no copy", async () => {
+  for (const state of ["state", "state/source-disks.json"]) {
+    const { root, sync } = benchOf(HOME, {});
+    writeTree(root, { [state]: "[{" });
+    expect(await sync()).toMatchObject({ copied: 30 });
+  }
 });
 
 test("a stray file is not copied before a refusal, even in a long listing or beside an error", async () => {

@@ -103,6 +103,21 @@ test("a source with only a stray file is refused in each direction", async () =>
   expect([await keysIn("disk"), readdirSync(inWork("disk"))]).toEqual([["photo"], ["photo"]]);
 });
 
+test.skipIf(process.getuid?.() !== 0)(
+  "a mount point with the same files as its disk deletes nothing",
+  async () => {
+    const both = { ".keep": "", README: "the photos are here" };
+    writeTree(inWork("point"), both);
+    writeTree(inWork("photos"), { ...both, photo: "photo" });
+    const line = "s3 sync ./point s3://photos --delete";
+    await ok(`cairn s3 mb photos
+    unshare --mount sh -c 'mount --bind photos point && ${live.bench.program.join(" ")} ${line}'`);
+    const { status, stderr } = await sh(`cairn ${line}`);
+    expect([status, await keysIn("photos")]).toEqual([3, [".keep", "README", "photo"]]);
+    expect(stderr).toContain(`nothing is mounted on ${inWork("point")}`);
+  },
+);
+
 test("a final slash or a directory means into it, and a bare source is what exists", async () => {
   await ok(`cairn s3 mb s3://into; cairn s3 put a.txt into/put/; cairn s3 cp a.txt s3://into
     cairn s3 cp docs/dir/k s3://into/cp/; cairn s3 cp docs/both into/; mkdir got

@@ -19,7 +19,10 @@ const ENVIRONMENT = [
   ["CAIRN_PORTS", "port range for new local nodes, such as 20000-20099"],
   ["CAIRN_TRACE", "if set, errors include a stack trace"],
   ["NO_COLOR", "turns colour off"],
-  ["XDG_STATE_HOME", "where REPL history and the list of running clusters are kept"],
+  [
+    "XDG_STATE_HOME",
+    "where logins, REPL history, the list of running clusters and the disks of copied directories are kept",
+  ],
   ["BUN_TMPDIR", "where the LMDB addon is unpacked; must not be mounted noexec"],
 ] as const;
 

@@ -37,7 +37,7 @@ export const deleteOptions = [
   flag("delete", "delete what the source lacks", "remove"),
   flag(
     "allow-empty-source",
-    "let --delete act although a folder of the source is empty or nearly so",
+    "let --delete act although a folder of the source lacks its disk, or is nearly empty",
   ),
 ] as const;
 export const watchOptions = [

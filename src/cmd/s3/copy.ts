@@ -8,10 +8,12 @@ import { BucketSide } from "../../engine/client/copier/bucket.ts";
 import type { CopyPlan } from "../../engine/client/copier/copier.ts";
 import { DirectorySide } from "../../engine/client/copier/directory.ts";
 import type { Content, Side, Written } from "../../engine/client/copier/side.ts";
+import { SourceDisks } from "../../engine/client/copier/source-disks.ts";
 import { localError, statOrNull } from "../../engine/client/copier/walk.ts";
 import { isSameBucket, OtherStore } from "../../engine/client/other-store.ts";
 import { withRetries } from "../../engine/client/retry.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
+import { stateFolder } from "../../engine/os/state-folder.ts";
 import { retryPolicyOf } from "../cli/long-work.ts";
 import { commandLineOf, Refusal } from "../cli/refusal.ts";
 import type { AnyContext } from "../cli/spec.ts";
@@ -153,12 +155,19 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   )
     await refuseUnsentChanges(ctx, { from, to, clientOf });
   const sides = { source: sideOf(from, reading), target: sideOf(to, writing) };
+  const disks = isBucket(from) ? undefined : new SourceDisks(from.path, stateFolder());
   const advice =
     verb === "mirror" && writing.ifAbsent ? "; only --overwrite replaces what differs" : "";
   await runCopier(
     ctx,
     // A watched copy has its own rules for deletions, so its dry run is not refused.
-    { ...plan, ...sides, filter, allowsEmptySource: plan.allowsEmptySource || watched !== null },
+    {
+      ...plan,
+      ...sides,
+      disks,
+      filter,
+      allowsEmptySource: plan.allowsEmptySource || watched !== null,
+    },
     { display, hasSummary: true, advice },
     (copier) => copier.copyTree(),
   ).catch((error: unknown) => {

@@ -3,9 +3,9 @@
  * ancestors, or else the machine's memory. The runtime's `process.constrainedMemory` ignores the
  * ancestors, such as a systemd slice.
  */
-import { readFileSync } from "node:fs";
 import { totalmem } from "node:os";
 import { posix } from "node:path";
+import { mountIn, readOrEmpty } from "./mounts.ts";
 
 export type MemoryLimit = { readonly bytes: number; readonly source: "cgroup" | "machine" };
 
@@ -39,21 +39,8 @@ function limitFiles(read: (path: string) => string): string[] {
 
 /** Lists the folders of a group and its ancestors in one mount. A container mounts only a subtree. */
 function lineage(group: string, mountLine: string): string[] {
-  const [root = "/", mountPoint = "/"] = mountLine
-    .split(" ")
-    .slice(3, 5)
-    .map((field) =>
-      field.replace(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(+`0o${octal}`)),
-    );
+  const { root, point: mountPoint } = mountIn(mountLine);
   const names = posix.relative(root, group).split("/");
   if (names[0] === "..") return [];
   return [mountPoint, ...names.map((_, at) => posix.join(mountPoint, ...names.slice(0, at + 1)))];
-}
-
-function readOrEmpty(path: string): string {
-  try {
-    return readFileSync(path, "utf8");
-  } catch {
-    return ""; // the root group has no limit files, and other systems have no cgroups
-  }
 }

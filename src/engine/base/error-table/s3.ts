@@ -36,7 +36,7 @@ export const s3Errors = {
     3,
     404,
     false,
-    "a folder of the source has too little for what --delete would remove, as when its disk is not mounted",
+    "a folder of the source lacks its disk, or has too little for what --delete would remove",
     "mount the source's disk, or check its path and the patterns; --allow-empty-source deletes all the same",
   ),
   S3_PROOF: row(

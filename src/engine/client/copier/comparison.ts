@@ -2,21 +2,27 @@
  * What a sync would delete, and whether the source has enough left to be believed. The mount point of a disk
  * that is not mounted is seldom quite empty, and an earlier run may have copied its stray files.
  */
-import { type Entry, type Gap, isGap, isMarker, type Side } from "./side.ts";
+import { type Entry, type Gap, isGap, isMarker } from "./side.ts";
+import type { SourceDisks } from "./source-disks.ts";
 
-/** A folder that shares more files than this with the target holds more than strays. */
-export const STRAY_COUNT_MAX = 10;
-/** Any other folder may lose this many times the files, and the bytes, that it has. */
-export const LOSS_RATIO_MAX = 10;
-/** A subfolder that shares no file may have been rebuilt under new names, which keeps about their number. */
-export const REBUILT_RATIO_MAX = 2;
+/** A folder may lose this many times the files that it has. One that was rebuilt under new names keeps about their number. */
+const LOST_COUNT_RATIO_MAX = 2;
+const LOST_BYTES_RATIO_MAX = 10;
+/** On the same mounts as before, a folder that shares more files than this with the target may lose anything. */
+const SHARED_COUNT_TRUSTED = 10;
 
 type Sum = { count: number; bytes: number };
 type Held = Sum & { sharedCount: number };
 const NOTHING: Readonly<Held> = { count: 0, bytes: 0, sharedCount: 0 };
 
 /** What the source has below a folder, and what the target would lose there. */
-export type Doubt = { readonly folder: string; readonly held: Held; readonly lost: Sum };
+export type Doubt = {
+  readonly folder: string;
+  readonly held: Held;
+  readonly lost: Sum;
+  /** Where the folder's disk should be mounted, if that is known and it is not. */
+  readonly unmountedPoint: string | null;
+};
 
 export class Comparison {
   private readonly held = new Map<string, Held>();
@@ -44,8 +50,16 @@ export class Comparison {
     return this.extras.filter(({ name }) => !isInGap(name, this.gaps));
   }
 
-  /** Finds an innermost folder that has too little for what it would lose. A removed folder counts towards its parent. */
-  doubtIn(source: Pick<Side, "hasFolder">): Doubt | null {
+  /** The folders of the source that have files, each after its parent. */
+  folders(): Iterable<string> {
+    return this.held.keys();
+  }
+
+  /**
+   * Finds a folder that would lose files and lacks its disk, or else an innermost one that has too little
+   * for what it would lose. A removed folder counts towards its parent. A bucket has no `disks`.
+   */
+  doubtIn(disks: SourceDisks | undefined): Doubt | null {
     const losses = new Map<string, Sum>();
     for (const { name, size } of this.absent())
       for (const folder of foldersAbove(name)) {
@@ -53,20 +67,29 @@ export class Comparison {
         lost.count++;
         lost.bytes += size;
       }
-    for (const [folder, lost] of [...losses].reverse()) {
-      const doubt = { folder, held: this.held.get(folder) ?? NOTHING, lost };
-      if (hasTooLittle(doubt) && (folder === "" || source.hasFolder?.(folder))) return doubt;
-    }
-    return null;
+    const doubts = [...losses].map(([folder, lost]) => ({
+      folder,
+      lost,
+      held: this.held.get(folder) ?? NOTHING,
+      unmountedPoint: disks?.unmountedPointOf(folder) ?? null,
+    }));
+    const isAsBefore = disks?.isAsBefore() ?? true;
+    const isDoubtful = (doubt: Doubt): boolean =>
+      !(isAsBefore && doubt.held.sharedCount > SHARED_COUNT_TRUSTED) &&
+      hasTooLittle(doubt) &&
+      (doubt.folder === "" || disks?.hasFolder(doubt.folder) === true);
+    return (
+      doubts.find(({ unmountedPoint }) => unmountedPoint !== null) ??
+      doubts.findLast(isDoubtful) ??
+      null
+    );
   }
 }
 
-function hasTooLittle({ folder, held, lost }: Doubt): boolean {
-  if (held.sharedCount > STRAY_COUNT_MAX) return false;
-  if (held.sharedCount === 0 && folder === "") return true;
-  const countRatio = held.sharedCount === 0 ? REBUILT_RATIO_MAX : LOSS_RATIO_MAX;
-  return lost.count > countRatio * held.count || lost.bytes > LOSS_RATIO_MAX * held.bytes;
-}
+const hasTooLittle = ({ folder, held, lost }: Doubt): boolean =>
+  (folder === "" && held.sharedCount === 0) ||
+  lost.count > LOST_COUNT_RATIO_MAX * held.count ||
+  lost.bytes > LOST_BYTES_RATIO_MAX * held.bytes;
 
 /** The root, which has the empty name, and each folder down to the name's own. */
 const foldersAbove = (name: string): string[] => [

@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { pluralized, sizeText } from "../../base/text.ts";
-import { Comparison } from "./comparison.ts";
+import { Comparison, type Doubt } from "./comparison.ts";
 import type { NameFilter } from "./filter.ts";
 import {
   type Content,
@@ -18,6 +18,7 @@ import {
   type Side,
   type Written,
 } from "./side.ts";
+import type { SourceDisks } from "./source-disks.ts";
 
 /** Each transfer takes one slot for each `SLOT_BYTES`, and at most half of them. That bounds the memory. */
 const SLOT_COUNT = 32;
@@ -49,6 +50,8 @@ export type CopyPlan = {
   readonly deletesExtra: boolean;
   /** Lets `deletesExtra` act although a folder of the source looks like a disk that is not mounted. */
   readonly allowsEmptySource?: boolean;
+  /** The disks of a source that is a directory. */
+  readonly disks?: SourceDisks | undefined;
   readonly isDryRun: boolean;
   readonly signal: AbortSignal;
   report(event: CopyEvent): Promise<void>;
@@ -92,7 +95,7 @@ export class Copier {
       const existing = other === null || isGap(other) ? null : other;
       if (other !== null && isGap(other) && typeof other.why !== "string")
         await this.fail(other.why);
-      if (deletesExtra) comparison.add(found, other);
+      comparison.add(found, deletesExtra ? other : null);
       if (found === null) continue;
       if (isGap(found)) {
         const { name, why } = found;
@@ -103,16 +106,15 @@ export class Copier {
         this.tally.foundBytes += found.size;
         if (jobs.push({ entry: found, existing }) < LOOKAHEAD_COUNT) continue;
         // A refusal comes before the first copy, so a long listing is first read to its end.
-        if (!mayCopy) this.refuseEmptySource(await this.compareAll());
+        if (!mayCopy) await this.checkSource(await this.compareAll());
         mayCopy = true;
         await this.runAll(jobs);
         jobs = [];
       }
     }
-    this.refuseEmptySource(comparison);
+    await this.checkSource(comparison);
     await this.runAll(jobs);
-    if (this.tally.failed > 0) return;
-    await this.removeAll(target, comparison.absent());
+    if (this.tally.failed === 0) await this.removeAll(target, comparison.absent());
   }
 
   /** Deletes entries as they are listed. */
@@ -142,12 +144,18 @@ export class Copier {
     return comparison;
   }
 
-  /** Throws EMPTY_SOURCE if the source, or a folder of it, may be a disk that is not mounted. */
-  private refuseEmptySource(comparison: Comparison): void {
-    const { source, target, allowsEmptySource } = this.plan;
-    const doubt = allowsEmptySource === true ? null : comparison.doubtIn(source);
-    if (doubt === null) return;
-    const { folder, held, lost } = doubt;
+  /** Throws EMPTY_SOURCE if a folder of the source may be a disk that is not mounted. Otherwise it records the source's disks. */
+  private async checkSource(comparison: Comparison): Promise<void> {
+    const { disks, allowsEmptySource, deletesExtra, isDryRun } = this.plan;
+    disks?.look();
+    const doubt = allowsEmptySource === true ? null : comparison.doubtIn(disks);
+    if (doubt !== null) throw this.refusalOf(doubt);
+    if (!isDryRun)
+      await disks?.remember(comparison.folders(), deletesExtra && allowsEmptySource === true);
+  }
+
+  private refusalOf({ folder, held, lost, unmountedPoint }: Doubt): EngineError {
+    const { source, target } = this.plan;
     const amountOf = ({ count, bytes }: typeof lost): string =>
       `${pluralized(count, "file")} (${sizeText(bytes)})`;
     const has =
@@ -156,9 +164,13 @@ export class Copier {
         : held.sharedCount === 0
           ? "no file in common with the target"
           : `only ${amountOf(held)}`;
-    throw new EngineError(
+    const cause =
+      unmountedPoint === null
+        ? `${source.placeOf(folder)} has ${has}`
+        : `nothing is mounted on ${unmountedPoint}`;
+    return new EngineError(
       "EMPTY_SOURCE",
-      `${source.placeOf(folder)} has ${has}, and --delete would remove ${amountOf(lost)} from ${target.placeOf(folder)}`,
+      `${cause}, and --delete would remove ${amountOf(lost)} from ${target.placeOf(folder)}`,
     );
   }
 

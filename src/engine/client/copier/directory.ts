@@ -60,10 +60,6 @@ export class DirectorySide implements Side {
     return found && { name, size: found.size, stamp: stampOf(found) };
   }
 
-  hasFolder(folder: string): boolean {
-    return statOrNull(this.placeOf(folder))?.isDirectory() === true;
-  }
-
   async open(name: string): Promise<Content> {
     const path = this.placeOf(name);
     if (path === "-") return this.streamed(path, process.stdin);

@@ -42,8 +42,6 @@ export type Side = {
   list(filter: NameFilter): AsyncIterable<Entry | Gap>;
   /** Returns the entry, or null if it does not exist. */
   find(name: string): Promise<Entry | null>;
-  /** Whether a folder exists on which a disk could be mounted. A bucket has no such folders. */
-  hasFolder?(folder: string): boolean;
   open(name: string): Promise<Content>;
   /** Stores the content. The name shows nothing of it until all is there. */
   write(name: string, content: Content, onBytes: (count: number) => void): Promise<Written>;
