@@ -34,16 +34,27 @@ const MODEL = "an import destroys only";
 
 export const copierMutants: readonly Mutant[] = [
   bug("size-decides", "a change of equal size", ['if («keeps === "same-size"»)', "true"]),
-  bug("deletes-after-failure", "after a failed copy", ["this.tally.failed > 0", "false"]),
-  bug("empty-source-deletes", "a source without files", ["«doubt === null») return;", "true"]),
-  bug("stray-file-deletes", "is refused twice", [
-    'held.sharedCount === 0 && folder === ""',
+  bug("deletes-after-failure", "after a failed copy", ["this.tally.failed === 0", "true"]),
+  bug("empty-source-deletes", "a source without files", [
+    "«doubt !== null») throw this.refusalOf",
     "false",
   ]),
-  bug("mount-point-deletes", "an empty mount point", ["source.hasFolder?.(folder)", "false"]),
-  bug("ignores-lost-files", "is refused twice", ["lost.count > countRatio * held.count", "false"]),
+  bug("stray-file-deletes", "is refused twice", [
+    'folder === "" && held.sharedCount === 0',
+    "false",
+  ]),
+  bug("mount-point-deletes", "an empty mount point", [
+    "disks?.hasFolder(doubt.folder) === true",
+    "false",
+  ]),
+  bug("missing-disk-deletes", "while its disk is away", ["unmountedPoint !== null", "false"]),
+  bug("other-mounts-trusted", "most files may go only", ["disks?.isAsBefore() ?? true", "true"]),
+  bug("ignores-lost-files", "is refused twice", [
+    "lost.count > LOST_COUNT_RATIO_MAX * held.count",
+    "false",
+  ]),
   bug("ignores-lost-bytes", "is refused twice", [
-    "lost.bytes > LOSS_RATIO_MAX * held.bytes",
+    "lost.bytes > LOST_BYTES_RATIO_MAX * held.bytes",
     "false",
   ]),
   bug("copies-before-refusal", "a long listing", ["if («!mayCopy»)", "false"]),
