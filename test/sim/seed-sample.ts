@@ -6,22 +6,28 @@ import { SAMPLES, type SeedGroup, sampleOf } from "./samples.ts";
 /** These run again after the sample, when the runtime has compiled the code. */
 const REPEATED = [1, 2, 3, 4, 5, 6];
 
+/** The areas whose sample must have a seed that begins with the history of an old cluster. */
+const AGED_AREAS = ["sync", "table", "volume", "snapshot", "attach", "node"];
+
 export function testSeedsOf(group: SeedGroup): void {
   for (const [name, count] of Object.entries<number>(SAMPLES[group])) {
     const seeds = sampleOf(name, count);
     const area = areas.find((each) => each.name === name);
     const traces = new Map<number, string>();
+    let hasAged = false;
     const run = (seed: number): string => {
-      const { violation, events, traceHash } = area!.runSeed!(seed);
+      const { violation, events, traceHash, marks } = area!.runSeed!(seed);
       expect(
         violation?.invariant,
         `cairn debug sim run --area ${name} --seed ${seed}`,
       ).toBeUndefined();
+      hasAged ||= marks.has("seed.aged");
       traces.set(seed, `${events} events, trace ${traceHash}`);
       return traces.get(seed)!;
     };
     test(`no invariant breaks in ${seeds.length} seeds of ${name}`, () => {
       for (const seed of seeds) run(seed);
+      expect(hasAged).toBe(AGED_AREAS.includes(name));
     });
     test(`seeds of ${name} are the same runs every time`, () => {
       const first = REPEATED.map((seed) => traces.get(seed) ?? run(seed));

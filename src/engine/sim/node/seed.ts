@@ -106,6 +106,9 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   }
   return {
     lateKinds: store.lateKinds,
+    age() {
+      for (const part of parts) part.age?.();
+    },
     act() {
       if (operator !== null && nextChance(rng, OPERATOR_CHANCE)) operator.act();
       else if (disks !== null && nextChance(rng, OPERATOR_CHANCE)) disks.act();

@@ -5,10 +5,11 @@
  * operation that ended before it began. A write reported as certainly not done must never take
  * effect.
  */
-import { fromUtf8, utf8 } from "../../base/bytes.ts";
-import type { WriteBatch } from "../../base/effects.ts";
+import { equalBytes, fromUtf8, lenientText, utf8 } from "../../base/bytes.ts";
+import type { Op, WriteBatch } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng } from "../../base/prng.ts";
+import { rowKeys } from "../../kv/schema.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Answer, RequestOf } from "../../wire/messages.ts";
 import type { PaxosCheckers } from "./checkers.ts";
@@ -123,7 +124,7 @@ export class PaxosClients {
     }
     if (answer.kind !== "kv.value" || body.kind !== "kv.read")
       return `${answer.kind} answers ${body.kind}`;
-    const wanted = this.checkers.valueAt(key, answer.readVersion);
+    const wanted = this.valueAt(body.key, answer.readVersion);
     const isEqual =
       (wanted.value === null ? null : fromUtf8(wanted.value)) ===
       (answer.value === null ? null : fromUtf8(answer.value));
@@ -137,7 +138,7 @@ export class PaxosClients {
   }
 
   private judgeWrite(node: NodeId, body: Ask, floor: number, version: number): string | null {
-    const found = this.checkers.valueAt(replicatedKeys.kv(body.key), version);
+    const found = this.valueAt(body.key, version);
     this.ended = Math.max(this.ended, version);
     if (body.kind === "kv.delete")
       return found.value === null && version >= floor
@@ -155,13 +156,24 @@ export class PaxosClients {
     return this.checkers.checkAcknowledged(version);
   }
 
+  /** A key's value as of a version. In a store with revisions, it has a row of its own, written with the key's. */
+  private valueAt(key: Uint8Array, version: number): ReturnType<PaxosCheckers["valueAt"]> {
+    const found = this.checkers.valueAt(replicatedKeys.kv(key), version);
+    const isItsValue = (op: Op): boolean =>
+      op.op === "put" &&
+      hasPrefix(op.key, rowKeys.values) &&
+      equalBytes(op.key.subarray(rowKeys.values.length + REVISION_BYTES), key);
+    const own = this.checkers.chosen[found.version]?.ops.find(isItsValue);
+    return own?.op === "put" ? { ...found, value: own.value } : found;
+  }
+
   private neverDone({ value }: RequestOf<"kv.put">): string | null {
     const text = fromUtf8(value);
     if (this.askedCounts.get(text) !== 1) return null;
     this.refused.add(text);
     for (let version = 1; version <= this.checkers.newest; version++) {
       const ops = this.checkers.chosen[version]?.ops ?? [];
-      if (ops.some((op) => op.op === "put" && isKv(op.key) && fromUtf8(op.value) === text))
+      if (ops.some((op) => op.op === "put" && isKv(op.key) && equalBytes(op.value, value)))
         return `${text} was surely not written, version ${version} has it`;
     }
     return null;
@@ -170,14 +182,18 @@ export class PaxosClients {
   private onChosen(version: number, ops: WriteBatch): string | null {
     if (this.refused.size === 0) return null;
     for (const op of ops)
-      if (op.op === "put" && isKv(op.key) && this.refused.has(fromUtf8(op.value)))
+      if (op.op === "put" && isKv(op.key) && this.refused.has(lenientText(op.value)))
         return `I13 ${fromUtf8(op.value)} was surely not written, version ${version} has it`;
     return null;
   }
 }
 
 const KV_PREFIX = replicatedKeys.kv(new Uint8Array(0));
-const isKv = (key: Uint8Array): boolean => KV_PREFIX.every((byte, at) => key[at] === byte);
+const REVISION_BYTES = 8;
+const hasPrefix = (key: Uint8Array, prefix: Uint8Array): boolean =>
+  prefix.every((byte, at) => key[at] === byte);
+const isKv = (key: Uint8Array): boolean =>
+  hasPrefix(key, KV_PREFIX) || hasPrefix(key, rowKeys.values);
 
 export const kvPutRequest = (
   key: string,

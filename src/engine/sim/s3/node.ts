@@ -100,7 +100,7 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
       get: (key) => unlessDamaged(() => this.snap.get("small", key)),
       keys: (from, countMax) => smallKeysIn(this.snap, from, countMax),
       commit: (batch) => this.commit("small", batch),
-      freePageBytes: () => 0,
+      slackBytes: () => 0,
     };
     this.notes = this.notesIn(() => this.newestSnap());
     const toLane: Pipe<LaneChunkCalls> = new Pipe(this.orderedDelivery(() => toMain));

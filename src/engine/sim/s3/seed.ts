@@ -25,6 +25,8 @@ const KEYS = ["k1", "k2", "k3", "k4"];
 /** The time to settle exceeds a link's timeout, so that every request in flight has ended. */
 const SETTLE_MS = 12_000;
 const READY_MS = 60_000;
+/** How often an aged seed writes and deletes every key before its faults begin. */
+const AGEING_ROUNDS = 8;
 
 export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5333_5333);
@@ -74,10 +76,24 @@ export function s3SeedPart(sim: S3Sim, rng: Prng, swarm: Swarm): SeedPart {
   if (laneMs > 0) sim.cluster.laneDelayMs = () => nextBelow(rng, laneMs + 1);
   const actions = new Actions(sim, rng, swarm, pickRandom(rng, [0.3, 0.9, 0.9]));
   return {
+    age: () => age(sim, rng),
     act: () => actions.act(),
     strike: (id) => actions.strike(id),
     recover: () => recover(sim, nextChance(rng, 0.5)),
   };
+}
+
+/** Deletes and rewrites every object many times. One disk is full in every second round. */
+function age(sim: S3Sim, rng: Prng): void {
+  const { clients, cluster } = sim;
+  const anyNode = (): NodeId => pickRandom(rng, cluster.ids);
+  const full = anyNode();
+  for (let left = AGEING_ROUNDS; left > 0; left--) {
+    cluster.setFull(full, left % 2 === 0);
+    sim.wait(KEYS.map((key) => clients.remove(anyNode(), key)));
+    sim.wait([sim.round(anyNode())]);
+    sim.wait(KEYS.map((key) => clients.put(anyNode(), key, nextBelow(rng, 5 * BLOCK_BYTES))));
+  }
 }
 
 type Action = (id: NodeId, key: string) => unknown;

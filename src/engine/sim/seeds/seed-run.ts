@@ -20,6 +20,8 @@ import { Swarm } from "./swarm.ts";
 
 /** The clients and faults of one service. A seed has one part, or several on the same nodes. */
 export type SeedPart = {
+  /** Gives the service the history of an old cluster, before the faults begin. Throws BrokenInvariant. */
+  age?(): void;
   /** Sends a request, makes a fault or ends one. */
   act(): void;
   /** Makes a fault at this node, which has just done something unusual (`moments.ts`). */
@@ -49,6 +51,8 @@ export type SeedPlan = {
 const SMALL_SITE_EVERY = 8;
 /** In such a seed, the chance that a router forgets before an action. */
 const FORGET_CHANCE = 0.01;
+/** One of this many seeds begins with the history of an old cluster. */
+const AGED_EVERY = 8;
 /** The chances that a seed strikes at an unusual moment. */
 const STRIKE_CHANCES = [0, 0.03, 0.1];
 /** The longest life of a forgotten link, which is first used just before TCP would end it, on a slow clock. */
@@ -56,12 +60,15 @@ const REDIAL_MS = 1.05 * (IDLE_LINK_MS + 2 * DEAD_LINK_MS);
 
 export const isSmallSiteSeed = (seed: number): boolean => seed % SMALL_SITE_EVERY === 0;
 
+export const isAgedSeed = (seed: number): boolean => new Swarm(seed).isOneIn("aged", AGED_EVERY);
+
 export function runSeed<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
   how: SeedOptions,
   { seed, rng, events, driftMax, driftMs = Number.POSITIVE_INFINITY, begin }: SeedPlan,
 ): SeedReport {
-  const isOpen = (): boolean => world.eventCount < (how.eventsMax ?? events);
+  let eventsMax = how.eventsMax ?? events;
+  const isOpen = (): boolean => world.eventCount < eventsMax;
   const isBroken = (): boolean => world.violations.length > 0;
   let moments: Moments | null = null;
   const drift = (): void => {
@@ -77,6 +84,7 @@ export function runSeed<In, Ans, Send, Reply>(
   world.arePausesSuspends = isSmallSite;
   try {
     const part = begin();
+    if (isAgedSeed(seed)) eventsMax += age(world, part);
     moments = watchMoments(world, seed, part);
     const act = (): void => {
       if (isSmallSite && nextChance(rng, FORGET_CHANCE)) {
@@ -98,6 +106,18 @@ export function runSeed<In, Ans, Send, Reply>(
   const { eventCount, trace, violations } = world;
   const violation = violations[0] ?? null;
   return { seed, events: eventCount, traceHash: trace.hash, violation, marks: trace.marks };
+}
+
+/** Lets the part age, without the seed's faults of the network. Returns the number of events that this took. */
+function age<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, part: SeedPart): number {
+  if (part.age === undefined) return 0;
+  const { network, eventCount } = world;
+  const { faults } = network;
+  network.faults = PERFECT_LINK;
+  part.age();
+  network.faults = faults;
+  world.trace.mark("seed.aged");
+  return world.eventCount - eventCount;
 }
 
 /** Shows each mark and message to the moments and the stragglers. Returns null if the part uses neither. */

@@ -8,6 +8,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
+import { kvRequestOf } from "../../kv/commands.ts";
 import { SYNC_TIMING, type SyncTiming } from "../../sync/state.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
 import { drawConcurrency, kvDeleteRequest, kvPutRequest, PaxosClients } from "../paxos/clients.ts";
@@ -25,6 +26,7 @@ import {
   storesEqual,
 } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
+import { ageStore, replaceEveryMember } from "./ageing.ts";
 import { DiskSwap } from "./disk-swap.ts";
 import { SyncFaults } from "./faults.ts";
 import { syncCheckersFor } from "./watch.ts";
@@ -33,6 +35,9 @@ export const SYNC_SEED_EVENTS = 8_000;
 const KEYS = Array.from({ length: 24 }, (_, n) => `key-${n}`);
 const OPEN_MAX = 8;
 const WHOLE_MS = 120_000;
+/** The chance that an aged seed's leader compacts the revisions before a write, and how much it keeps. */
+const SWEEP_CHANCE = 0.1;
+const HISTORY_BYTES = 1_024;
 
 /** A twentieth of the real timings: the same order of timeouts in fewer events. */
 const TIMING = Object.fromEntries(
@@ -119,6 +124,8 @@ export class SyncPart implements SeedPart {
   private readonly faultShare: number;
   /** The nodes that run at the end. Without disk losses or other services, that is a bare majority. */
   private readonly left: readonly NodeId[];
+  /** Whether the store has revisions, whose history must be kept short. */
+  private isAged = false;
 
   constructor({ seed, rng, cluster, isAlone }: Setting) {
     const { world, nodeIds } = cluster;
@@ -150,6 +157,15 @@ export class SyncPart implements SeedPart {
     return this.faults.replayed;
   }
 
+  age(): void {
+    const { cluster, rng, checkers, faults } = this;
+    const store = { cluster, rng, checkers, faults, write: () => this.write() };
+    // With fewer members, a lost disk takes the majority with it.
+    if (this.isAlone && cluster.nodeIds.length >= 3) replaceEveryMember(store);
+    this.isAged = true;
+    ageStore(store);
+  }
+
   recover(): string | null {
     return this.heal() ?? (this.faults.losesDisks ? null : checkNoFalseOldCopy(this.cluster));
   }
@@ -179,6 +195,8 @@ export class SyncPart implements SeedPart {
   private write(): void {
     const id = this.cluster.leader();
     if (id === null) return;
+    if (this.isAged && nextChance(this.rng, SWEEP_CHANCE))
+      this.cluster.request(id, kvRequestOf({ kind: "sweep", keepBytes: HISTORY_BYTES }));
     for (
       let left = drawConcurrency(this.rng);
       left > 0 && this.clients.openCount < OPEN_MAX;

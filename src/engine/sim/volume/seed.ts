@@ -15,7 +15,13 @@ import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
-import { drawClockRates, isSmallSiteSeed, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import {
+  drawClockRates,
+  isAgedSeed,
+  isSmallSiteSeed,
+  runSeed,
+  type SeedPart,
+} from "../seeds/seed-run.ts";
 import { Swarm } from "../seeds/swarm.ts";
 import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
@@ -34,6 +40,8 @@ const SEED_EVENTS = 5_000;
 /** The time until every node has noticed the links that broke. */
 const QUIET_MS = 250;
 const AUDIT_CHANCE = 0.4;
+/** The clients' turns in each stage of an aged seed's history. They overwrite the regions many times. */
+const AGEING_TURNS = 40;
 const KIB = 1_024;
 /** The region of the attached clients, between the two regions of `drawRegions`. */
 const VISITED: BlockRange = { first: 100, count: 4 };
@@ -41,6 +49,8 @@ const REMOTE: BlockRange = { first: 110, count: 4 };
 /** The blocks for maximum-size reads and writes, beyond the workload's two regions. */
 const LONGEST: BlockRange = { first: EXTENT_BLOCKS + PAGE_BLOCKS, count: DATA_BLOCKS_MAX };
 const ROOM_FOR_LONGEST = { windowBytes: 4_096 * KIB, segmentBytes: 2_048 * KIB };
+/** An aged volume has data in a whole region, which a flattening copies with one write. */
+const ROOM_FOR_REGION = { windowBytes: 512 * KIB, segmentBytes: 256 * KIB };
 const WAITING = { onOutage: "wait", requestMs: 800 } as const;
 /** Shortened Paxos timeouts, to match the other timeouts of a seed run. */
 export const FAST_PAXOS = {
@@ -126,6 +136,7 @@ export function runVolumeSeed(
     limits: {
       ...randomLimits(rng),
       ...(extras.hasRemote && WAITING),
+      ...(extras.hasSnapshots && isAgedSeed(seed) && ROOM_FOR_REGION),
       ...(extras.hasLongest && ROOM_FOR_LONGEST),
     },
     laneCounts: laneCountsForSeed(seed),
@@ -229,6 +240,24 @@ class VolumePart implements SeedPart {
       repeat: isLossy ? 0.04 : 0,
       corrupt: isLossy ? 0.002 : 0,
     };
+  }
+
+  /** Overwrites the volume while each node in turn has a full disk and restarts, and then makes a chain of clones. */
+  age(): void {
+    const { cluster, rng } = this.setting;
+    const { world } = cluster;
+    for (const id of cluster.nodeIds) {
+      world.filesOf(id).leaveFree(0);
+      for (let left = AGEING_TURNS; left > 0; left--) {
+        this.workload.act();
+        runFor(world, nextBelow(rng, 20));
+      }
+      world.filesOf(id).leaveFree(null);
+      cluster.kill(id);
+      world.startNode(id);
+      this.audit.awaitWhole();
+    }
+    this.keeper?.makeChain();
   }
 
   recover(): string | null {

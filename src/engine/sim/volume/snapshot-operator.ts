@@ -10,6 +10,7 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { type Task, TaskScope } from "../../host/task.ts";
 import {
+  ANCESTORS_MAX,
   cloneSnapshot,
   deleteSnapshot,
   flattenVolume,
@@ -47,6 +48,8 @@ export type SnapshotOperatorOptions = Omit<Subject, "taken"> & {
 /** The limits on a volume's snapshots: those that exist, and those that exist or were requested. */
 const [KEPT_MAX, WANTED_MAX] = [4, 10];
 const CLONES_MAX = 2;
+/** The lengths of an aged seed's chain of clones. The last is the longest that a cluster allows. */
+const CHAIN_LENGTHS = [4, 8, ANCESTORS_MAX];
 const COMMAND_MS = 3_000;
 const SURE_MS = 30_000;
 /** The region of a clone's attached clients, next to that of the first volume's. */
@@ -85,6 +88,29 @@ export class SnapshotOperator {
     else
       for (const range of subject.workload.regions)
         this.start((node) => this.reading(node, subject, one, range));
+  }
+
+  /** Makes a chain in which each volume is a clone of the one before, and has writes of its own. */
+  makeChain(): void {
+    const { cluster, rng } = this.options;
+    const mirrors = cluster.nodeIds.length;
+    for (let left = pickRandom(rng, CHAIN_LENGTHS); left > 0; left--) {
+      const parent = this.subjects.at(-1) as Subject;
+      const { workload, audit } = parent;
+      audit.succeed({ ...workload.writeOf(workload.drawRange(4)), isFua: true });
+      const taken = this.expectSnapshot(parent);
+      this.sure((node) => takeSnapshot(askingOf(node, parent, taken.name, SURE_MS)));
+      this.observe();
+      for (const range of workload.regions)
+        this.sure((node) => this.reading(node, parent, taken, range));
+      if (taken.content === null)
+        throw new BrokenInvariant(`L1 the snapshot ${taken.name} cannot be read`);
+      const draft = { name: `c${++this.nameCount}`, mirrors, exclusive: false };
+      this.wanted.set(draft.name, taken.content);
+      this.sure((node) => cloneSnapshot(askingOf(node, parent, taken.name, SURE_MS), draft));
+      this.observe();
+    }
+    this.subjects.at(-1)?.audit.checkContent();
   }
 
   /** Checks the clones, also after a node has lost its disk, and deletes them. */
@@ -161,15 +187,21 @@ export class SnapshotOperator {
   }
 
   private take(subject: Subject): void {
-    const { history, regions } = subject.workload;
     if (subject.taken.filter(({ fate }) => fate === "kept").length >= WANTED_MAX) return;
-    const name = `s${++this.nameCount}`;
-    subject.taken.push(new SnapshotModel(name, history, this.mapOf(subject).epoch, regions));
+    const { name } = this.expectSnapshot(subject);
     const observe = (): void => void (this.isRollingBack || this.observe());
     this.start(function* (node) {
       yield* takeSnapshot(askingOf(node, subject, name));
       observe();
     });
+  }
+
+  private expectSnapshot(subject: Subject): SnapshotModel {
+    const { history, regions } = subject.workload;
+    const name = `s${++this.nameCount}`;
+    const taken = new SnapshotModel(name, history, this.mapOf(subject).epoch, regions);
+    subject.taken.push(taken);
+    return taken;
   }
 
   private *deleting(node: VolumeNode, subject: Subject, taken: SnapshotModel): Task {

@@ -50,7 +50,7 @@ export type SnapshotList = {
 };
 
 /** The most ancestors of a clone, since a read may pass through each of them. */
-const ANCESTORS_MAX = 16;
+export const ANCESTORS_MAX = 16;
 
 function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): SnapshotStatus {
   const { id, name, takenMs, sizeBytes } = snapshot;
