@@ -153,11 +153,18 @@ const STEP_CONDITION = {
   summary: "step(8) or step(snapshot): a design has taken this step; `steps` lists them",
 };
 
+const BROKEN_CONDITION: Condition<Simulation> = {
+  name: "broken",
+  summary: "broken: an invariant is broken",
+  holds: ({ world }) => world.violations.length > 0,
+};
+
 export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
+  const conditions = [...spec.conditions, BROKEN_CONDITION];
   return {
     ...spec,
     verbs: withCommands(spec.verbs.map((verb) => ({ service: spec.service, ...verb }))),
-    conditions: [...spec.conditions, STEP_CONDITION],
+    conditions: [...conditions, STEP_CONDITION],
     open(call) {
       const words = new VerbArgs(`world ${spec.name}`, call);
       const sim = spec.makeWorld(words);
@@ -167,7 +174,7 @@ export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
         isRestless: spec.isRestless ?? false,
         show: spec.show ?? "all",
         marks: spec.marks ?? null,
-        conditionNames: spec.conditions.map(({ name }) => name),
+        conditionNames: conditions.map(({ name }) => name),
         subjects: spec.subjects?.(sim) ?? [],
         memory: sim,
         isPlain: () => spec.isPlain?.(sim) ?? false,
@@ -176,7 +183,7 @@ export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
         verdict: () => spec.verdict?.(sim) ?? null,
         status: () => spec.status(sim),
         run: (name, words) => runVerb(spec.verbs, sim, name, words),
-        condition: (text) => conditionOf(spec.conditions, sim, text),
+        condition: (text) => conditionOf(conditions, sim, text),
       };
     },
   };

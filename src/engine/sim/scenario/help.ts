@@ -38,7 +38,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   time: "step run sleep wait continue break back forward undo redo goto commands schedule",
   messages: "deliver drop dup delay hold release",
   faults:
-    "crash start stop restart pause suspend resume partition heal restart-router slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault whatif when outcome",
+    "crash start stop restart pause suspend resume partition heal restart-router slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault whatif when outcome search",
   session: "open world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;

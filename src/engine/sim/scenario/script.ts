@@ -7,6 +7,7 @@
 import { EngineError, withoutSubject } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { type PlanStepReader, RehearsalRunner, rehearseVerb } from "../rehearse/director.ts";
+import { answerSearch, searchVerb } from "../search/verb.ts";
 import { DESIGNS } from "../steps/designs.ts";
 import { WhatIfRunner, whatIfVerb } from "../whatif/whatif.ts";
 import type { VerbFailure } from "../world/trace.ts";
@@ -34,7 +35,13 @@ import { explainBadCall, type HelpContext, helpOn, isVerb } from "./help.ts";
 import { openFixture } from "./open-verb.ts";
 import { savedStanza } from "./saved.ts";
 import { COLUMNS_MIN, type SessionAccess } from "./session-access.ts";
-import { failureLine, generalVerbs, toVerbFailure } from "./stage.ts";
+import {
+  failureLine,
+  generalVerbs,
+  type ShouldStop,
+  toVerbFailure,
+  type VerbOutcome,
+} from "./stage.ts";
 import { Timeline, timelineVerbs } from "./timeline.ts";
 import type { VerbInfo } from "./verb-info.ts";
 import { VerbArgs } from "./words.ts";
@@ -93,6 +100,7 @@ const scenarioVerbs: readonly VerbInfo[] = [
   ...timelineVerbs,
   rehearseVerb,
   whatIfVerb,
+  searchVerb,
   {
     name: "save",
     usages: ["FILE [force]"],
@@ -327,19 +335,27 @@ export class Scenario {
       );
     if (name === "save") return this.save(new VerbArgs(name, rest), this.timeline.done, watch);
     const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
-    const { answer, failure } =
-      name === "rehearse"
-        ? this.directorOfWorld().answer(rest, shouldStop)
-        : name === "whatif"
-          ? this.askerOf(this.timeline).answer(rest, shouldStop)
-          : this.timeline.perform(call, shouldStop, {
-              files: this.host.files ?? null,
-              page: this.host.page ?? null,
-              columns: Math.max(COLUMNS_MIN, this.host.columns?.() ?? 0),
-            });
+    const { answer, failure } = this.performIn(this.timeline, call, shouldStop);
     if (failure !== null) this.failures.push(failure);
     if (answer !== null) return answer;
     throw new EngineError("PARSE", explainBadCall(this.offered, call));
+  }
+
+  /** Runs a verb that needs a world. */
+  private performIn(
+    timeline: Timeline,
+    call: VerbCall,
+    shouldStop: ShouldStop,
+  ): Pick<VerbOutcome, "answer" | "failure"> {
+    const [name, rest] = [call[0]?.value, call.slice(1)];
+    if (name === "rehearse") return this.directorOfWorld().answer(rest, shouldStop);
+    if (name === "whatif") return this.askerOf(timeline).answer(rest, shouldStop);
+    if (name === "search") return answerSearch(timeline, rest, shouldStop);
+    return timeline.perform(call, shouldStop, {
+      files: this.host.files ?? null,
+      page: this.host.page ?? null,
+      columns: Math.max(COLUMNS_MIN, this.host.columns?.() ?? 0),
+    });
   }
 
   /** Saves the session. Its output is regenerated in a new world, as `cairn debug sim run` will do. */

@@ -76,6 +76,11 @@ export const logSubject = (log: ScriptedLog, isAutomatic = (): boolean => false)
     if (log.signedSize === null) return [];
     return [new ReceiptProbe(log), ...(isAutomatic() ? [new SigningProbe(log)] : [])];
   },
+  work: () => [
+    "log add count=1",
+    "round",
+    ...["fetch", "backup", "dist"].flatMap((step) => [`merge ${step}`, `merge ${step} start`]),
+  ],
   isSettled: () => true,
   facts: () => [...log.nodeIds.map((id) => nodeFact(log, id)), ...sizeFacts(log), ...addFacts(log)],
   sumsUp: ({ kind }) => kind === "size",

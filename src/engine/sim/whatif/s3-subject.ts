@@ -95,6 +95,11 @@ export function s3Subject(s3: S3Sim): Subject {
     design: S3_DESIGN,
     roles: () => paxosRoles(paxos),
     probes: () => [new S3Probe(s3, paxos)],
+    work: (up, turn) => [
+      ...up.flatMap((id) => [`put x ${2_500 + turn} via=${id} start`, `get x via=${id} start`]),
+      "rm x start",
+      "gc",
+    ],
     isSettled: () => haveFollowersCaughtUp(paxos),
     facts() {
       const [store] = authoritativeStores(paxos);

@@ -79,6 +79,10 @@ export const syncSubject = (paxos: ScriptedPaxos): Subject => ({
   },
   roles: () => paxosRoles(paxos),
   probes: () => [new KvProbe(paxos)],
+  work: (up, turn) => [
+    ...up.flatMap((id) => [`kv put k ${turn} at=${id} start`, `kv get k at=${id} start`]),
+    "paxos trim",
+  ],
   isSettled({ cast }) {
     const id = cast.get("requester");
     const isSyncing = id !== undefined && paxos.isUp(id) && nodeState(paxos, id) !== "up";
@@ -97,6 +101,7 @@ export const paxosSubject = (paxos: ScriptedPaxos): Subject => ({
   design: PAXOS_DESIGN,
   roles: () => paxosRoles(paxos),
   probes: () => [],
+  work: () => [],
   isSettled: () => settledLeader(paxos) !== undefined,
   facts: () => clusterFacts(paxos),
   sumsUp: ({ kind }) => kind === "leader",

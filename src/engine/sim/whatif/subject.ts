@@ -1,5 +1,5 @@
 /**
- * What `whatif` needs to know of each service of a world: its design, who has which role, the clients
+ * What `whatif` and `search` need to know of each service of a world: its design, who has which role, the clients
  * that measure a pause, and the facts of its state.
  */
 import type { NodeId } from "../../base/ids.ts";
@@ -28,5 +28,7 @@ export type Subject = {
   facts(progress: DesignProgress): Fact[];
   /** Whether a fact is one of the few that sum up the design's work. */
   sumsUp(fact: Fact, progress: DesignProgress): boolean;
+  /** The requests and steps that `search` tries, as lines. `up` are the running nodes, and `turn` makes each write differ. */
+  work(up: readonly NodeId[], turn: number): readonly string[];
   manualWork?(): ManualWork | null;
 };

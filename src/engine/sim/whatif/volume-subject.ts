@@ -65,6 +65,12 @@ export function volumeSubject(scenario: ScriptedVolumes): Subject {
       const volume = first();
       return volume === undefined ? [] : [new VolumeProbe(scenario, paxos, volume)];
     },
+    work(_, turn) {
+      const name = first()?.map.name;
+      if (name === undefined) return [];
+      const write = `write ${name} fill=${Uint8Array.of(turn * 0x11).toHex()}`;
+      return [write, `${write} start`, `${write} fua start`, `flush ${name}`, `read ${name}`];
+    },
     isSettled() {
       const volume = first();
       const stale = volume === undefined ? [] : staleNodesOf(scenario, volume);

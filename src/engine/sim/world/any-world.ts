@@ -43,6 +43,7 @@ export interface AnyWorld {
   runningOn(id: NodeId): readonly string[];
   /** The live processes of all nodes, oldest first. */
   live(): Iterable<AnyProcess>;
+  node(id: NodeId): { readonly paused: boolean };
   diskOf(id: NodeId): DiskImage;
   /** Damages or repairs a disk without the node's knowledge. */
   changeDisk(id: NodeId, change: (disk: DiskImage) => DiskImage): void;
