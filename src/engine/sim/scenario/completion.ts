@@ -49,7 +49,8 @@ function candidates(offered: HelpContext, words: readonly string[], typed: strin
     return named.flatMap(({ usages }) => usages.join(" ").match(/--[a-z-]+/g) ?? []);
   const choices = named.flatMap(choicesOf);
   if (typed.includes("=")) return [...choices, ...valuesOf(first, area)];
-  if (first === "break" && words.length === 2) choices.push(...conditionTexts(area));
+  if ((first === "break" || first === "search") && words.length === 2)
+    choices.push(...conditionTexts(area));
   const kinds = typed !== "" && named.some((verb) => wantsKind(verb, words)) ? messageKinds() : [];
   return [
     ...nextWords(words.slice(0, -1)),
