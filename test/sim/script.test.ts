@@ -69,7 +69,7 @@ describe("scenarios", () => {
       "run untill=x",
       "error[PARSE]: run: expected `run [50ms] [until=COND] [show=all|marks|none|WHAT,…]`",
     ],
-    ["run until=x(1)", "error[PARSE]: unknown condition x(1); choose from: heard"],
+    ["run until=x(1)", "error[PARSE]: unknown condition x(1); choose from: heard, broken"],
     [
       "run 5ms until=heard(a,b,99)",
       "error[TIMEOUT]: heard(a,b,99) does not hold: 5 ms have passed",
@@ -354,7 +354,11 @@ describe("help and completion come from the tables", () => {
       "at=arm",
     ]);
     expect(scenario.completions(["crash", "a", "keep=t"])).toEqual(["keep=torn"]);
-    expect(scenario.completions(["run", "until="])).toEqual(["until=heard(", "until=step("]);
+    expect(scenario.completions(["run", "until="])).toEqual([
+      "until=broken",
+      "until=heard(",
+      "until=step(",
+    ]);
     expect(scenario.completions(["break", "me"])).toEqual(["message"]);
     expect(scenario.completions(["break", "message", "storage.r"])).toEqual([
       "storage.read",
