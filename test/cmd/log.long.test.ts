@@ -676,6 +676,23 @@ test("a node that stores no entries does not hide why the storage nodes failed",
   expect([run.status, run.stderr]).toEqual([6, expect.not.stringContaining("no storage;")]);
 });
 
+test("--node asks that node alone, also if only another one's address is given", async () => {
+  const [first, second] = ready.nodes;
+  const lines = ["checkpoint", "tail", "proof 0", "diff 0 1", "scrub", "add --lines -"];
+  for (const words of [...lines, "status", "verify"].map((line) => ["log", ...line.split(" ")])) {
+    ok(await cairn([...words, "--node", second!.id], { stdin: "an entry\n" }));
+    const refused = await cairn([...words, "--node", "nobody"], { stdin: "an entry\n" });
+    expect(refused.stderr).toContain("error[UNKNOWN_NODE]");
+  }
+  const asked = ["--cluster", first!.admin, "--node", second!.id];
+  const verified = ok(await cairn(["log", "verify", ...asked])).stdout;
+  expect(logs().filter((log) => verified.includes(log))).toEqual([second!.log]);
+  const [status] = rowsOf<{ nodes: object[] }>(
+    ok(await cairn(["log", "status", "--json", ...asked])).stdout,
+  );
+  expect(status?.nodes).toMatchObject([{ id: second!.id }]);
+});
+
 test("no cluster: not found", async () => {
   const runs = await Promise.all(
     ["add hello", "proof 0", "tail", "checkpoint", "verify", "init"].map((words) =>

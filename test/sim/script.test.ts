@@ -272,7 +272,7 @@ describe("verbs of the world", () => {
       '--break "heard": node name "": expected',
     );
     expect(() => runToBreak(text, areas, "sea(1)")).toThrow(
-      '--break "sea(1)": unknown condition sea(1); choose from: heard',
+      '--break "sea(1)": unknown condition sea(1); choose from: heard, broken',
     );
   });
 

@@ -23,7 +23,7 @@ import {
   type ReceiptLine,
 } from "./add-sender.ts";
 import { type EntryFormat, entryCountText, readEntries } from "./entries.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 import { openReceiptCheck } from "./receipts.ts";
 
 /** A batch stays well below the node's limit of 8 MiB. */
@@ -64,6 +64,7 @@ export const logAdd = command({
       value: "DIR",
       description: "write each entry's HASH.tlog-proof to DIR; implies waiting until signed",
     },
+    nodeOption,
     logOption,
     {
       name: "timeout",
@@ -74,6 +75,7 @@ export const logAdd = command({
     },
   ],
   errors: [
+    "UNKNOWN_NODE",
     "LOG_ENTRY_TOO_LARGE",
     "LOG_ENCODING",
     "NOT_FOUND",

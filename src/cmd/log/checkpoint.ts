@@ -7,7 +7,7 @@ import { knownCosigners, openLogAccess } from "../../engine/client/log/client.ts
 import { cosignedBy, freshestLogSource, readHead } from "../../engine/client/log/head.ts";
 import { noteText } from "../../engine/log/format/note.ts";
 import { command } from "../cli/spec.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 
 export const logCheckpoint = command({
   name: "log checkpoint",
@@ -20,9 +20,11 @@ export const logCheckpoint = command({
       value: "N",
       description: "the head of this size instead of the newest",
     },
+    nodeOption,
     logOption,
   ],
   errors: [
+    "UNKNOWN_NODE",
     "UNAVAILABLE",
     "LOG_SIGNATURE",
     "LOG_PROOF",

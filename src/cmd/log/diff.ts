@@ -13,7 +13,7 @@ import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
 import { checkConsistency } from "../../engine/log/format/proof.ts";
 import { command } from "../cli/spec.ts";
 import { entryCountText } from "./entries.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 import { entryLine, entryRow } from "./tail.ts";
 
 export const logDiff = command({
@@ -25,9 +25,11 @@ export const logDiff = command({
   ],
   options: [
     { name: "text", type: "flag", description: "decode certificates, JSON and other text" },
+    nodeOption,
     logOption,
   ],
   errors: [
+    "UNKNOWN_NODE",
     "UNAVAILABLE",
     "LOG_RANGE",
     "LOG_SIGNATURE",

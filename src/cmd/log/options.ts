@@ -11,6 +11,13 @@ export const logOption = {
   description: "the log; a cluster has only one",
 } as const satisfies OptionSpec;
 
+export const nodeOption = {
+  name: "node",
+  type: "string",
+  value: "ID",
+  description: "ask only this node",
+} as const satisfies OptionSpec;
+
 export const dirOption = {
   name: "dir",
   type: "string",

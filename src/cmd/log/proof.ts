@@ -26,7 +26,7 @@ import { parseProof, verifyProofFile } from "../../engine/log/format/proof-file.
 import { writeNamedFile } from "../../engine/os/write-file.ts";
 import { command } from "../cli/spec.ts";
 import { readEntryFile } from "./entries.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 
 type Wanted = { readonly index: number } | { readonly leaf: Hash };
 
@@ -60,9 +60,11 @@ export const logProof = command({
       value: "FILE",
       description: "write the proof to FILE instead of stdout",
     },
+    nodeOption,
     logOption,
   ],
   errors: [
+    "UNKNOWN_NODE",
     "NOT_FOUND",
     "LOG_RANGE",
     "LOG_PROOF",

@@ -10,7 +10,7 @@ import { openLogAccess } from "../../engine/client/log/client.ts";
 import { freshestLogSource } from "../../engine/client/log/head.ts";
 import { parseTarget, TARGET_SYNTAX } from "../../engine/config/publish-config.ts";
 import { command, contextWith } from "../cli/spec.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 
 const PROGRESS_MS = 2_000;
 
@@ -33,9 +33,11 @@ export const logPublish = command({
       type: "flag",
       description: "do not compare the files that the target's checkpoint already covers",
     },
+    nodeOption,
     logOption,
   ],
   errors: [
+    "UNKNOWN_NODE",
     "LOG_PUBLISH_CONFLICT",
     "LOG_HEAD_ROLLBACK",
     "MERGE_STEP_BUSY",

@@ -1,13 +1,15 @@
 /**
  * `cairn log resume`: lets the log sign again after a restore or a recovery (docs/backup.md).
  */
+
 import { decodeText } from "../../engine/base/text.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
+import { narrowedTo } from "../../engine/client/discover.ts";
 import { readNoteFile } from "../../engine/client/log/note-file.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { command } from "../cli/spec.ts";
-import { acceptForkOption } from "./options.ts";
+import { acceptForkOption, nodeOption } from "./options.ts";
 
 export const logResume = command({
   name: "log resume",
@@ -23,6 +25,7 @@ export const logResume = command({
       description: "the newest checkpoint of the old cluster",
     },
     acceptForkOption,
+    nodeOption,
   ],
   errors: ["LOG_HELD", "LOG_SIGNATURE", "LOG_ENCODING", "NOT_FOUND", "PAXOS_NO_QUORUM"],
   hints: {
@@ -37,7 +40,7 @@ export const logResume = command({
         ["log", "resume", "--checkpoint", file ?? "FILE"],
       ]);
     const checkpoint = file === undefined ? undefined : decodeText(await readNoteFile(file));
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await narrowedTo(await resolveCluster(ctx.cluster), ctx.options.node);
     const body = { checkpoint, acceptsFork };
     const { size } = await requestCluster(cluster, "POST /log/resume", ctx.timeoutMs, { body });
     await ctx.answer({ size }, `the log goes on from size ${size}`);

@@ -4,7 +4,7 @@
  * waits for the result, however long a large log takes.
  */
 
-import { errorTable } from "../../engine/base/errors.ts";
+import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log/client.ts";
@@ -16,7 +16,7 @@ import {
 } from "../../engine/operations/log/scrub.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 
 export const logScrub = command({
   name: "log scrub",
@@ -32,15 +32,19 @@ export const logScrub = command({
       description:
         "replace the node's whole log with a copy from the others, even if some are down",
     },
+    nodeOption,
     logOption,
   ],
   errors: ["STORE_CORRUPT", "UNAVAILABLE", "UNKNOWN_NODE", "NEEDS_ANSWER"],
   examples: ["cairn log scrub", "cairn log scrub --repair", "cairn log scrub b --json"],
   async run(ctx) {
-    const mode = scrubModeOf(ctx.args.node, ctx.options);
+    const { node = ctx.options.node } = ctx.args;
+    if (node !== (ctx.options.node ?? node))
+      throw new EngineError("BAD_OPTION", "the argument and --node name different nodes");
+    const mode = scrubModeOf(node, ctx.options);
     const cluster = await discoverCluster(ctx.cluster);
     mustBeMainLog(ctx.options.log, cluster.name);
-    const named = ctx.args.node === undefined ? null : namedNode(cluster, ctx.args.node);
+    const named = node === undefined ? null : namedNode(cluster, node);
     const rows = await runOperation(ctx, cluster, (deps) => scrubLogs(deps, named, mode));
     if (rows === null) return;
     await ctx.answer(rows, rows.flatMap(scrubLines).join("\n"));

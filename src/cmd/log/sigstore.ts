@@ -8,7 +8,7 @@ import { openLogAccess } from "../../engine/client/log/client.ts";
 import { makeFolder, resolveDirOption } from "../../engine/os/make-folder.ts";
 import { writeNamedFile } from "../../engine/os/write-file.ts";
 import { command } from "../cli/spec.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 
 const documentText = (value: object): string => `${JSON.stringify(value, null, 2)}\n`;
 
@@ -32,9 +32,10 @@ export const logSigstore = command({
       value: "DIR",
       description: "write the two files into DIR",
     },
+    nodeOption,
     logOption,
   ],
-  errors: ["BAD_OPTION", "UNAVAILABLE", "NOT_FOUND"],
+  errors: ["UNKNOWN_NODE", "BAD_OPTION", "UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn log sigstore --url https://rekor.example.org/log --output ."],
   async run(ctx) {
     const { sigstoreTrustOf } = await import("../../engine/log/rekor/answers.ts");

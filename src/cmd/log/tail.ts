@@ -17,7 +17,7 @@ import type { LogSource } from "../../engine/log/format/verify.ts";
 import { pause } from "../../engine/os/pause.ts";
 import { type Context, command, contextWith } from "../cli/spec.ts";
 import { nullIfAborted, raceAbort } from "../cli/until-aborted.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 
 /** The default number of entries, as with `tail`. */
 const LAST_COUNT = 10;
@@ -42,9 +42,11 @@ export const logTail = command({
       type: "flag",
       description: "keep printing entries as they are signed, until interrupted",
     },
+    nodeOption,
     logOption,
   ],
   errors: [
+    "UNKNOWN_NODE",
     "UNAVAILABLE",
     "LOG_RANGE",
     "LOG_SIGNATURE",
@@ -64,6 +66,7 @@ type TailContext = Pick<Context, "cluster" | "timeoutMs" | "answer"> & {
     readonly from: number | undefined;
     readonly text: boolean;
     readonly log: string;
+    readonly node: string | undefined;
   };
 };
 
@@ -104,8 +107,10 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
     const newer = await nullIfUnavailable(newerHead(head, source, access.vkey));
     head = newer ?? head;
     // The frontends may have been replaced, or have been down at the start.
-    const found =
-      newer === null ? await nullIfUnavailable(quickLogAddresses(access.cluster, SEARCH_MS)) : null;
+    const searches = newer === null && ctx.options.node === undefined;
+    const found = searches
+      ? await nullIfUnavailable(quickLogAddresses(access.cluster, SEARCH_MS))
+      : null;
     if (found !== null) source = freshestLogSource({ ...access, ...found }, signal);
   }
 }

@@ -30,7 +30,7 @@ import { checkEachCopy } from "../cli/each-copy.ts";
 import { retryPolicyOf } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { entryCountText, readEntryFile } from "./entries.ts";
-import { logOption } from "./options.ts";
+import { logOption, nodeOption } from "./options.ts";
 import {
   parseCosignerOption,
   parseLogKeyOption,
@@ -107,6 +107,7 @@ const options = [
     value: "N",
     description: "verify up to the head of this size instead of the newest",
   },
+  nodeOption,
   logOption,
 ] as const;
 type VerifyContext = Context<
@@ -128,6 +129,7 @@ export const logVerify = command({
   ],
   options,
   errors: [
+    "UNKNOWN_NODE",
     "LOG_SIGNATURE",
     "LOG_PROOF",
     "LOG_ENCODING",
@@ -161,6 +163,8 @@ export const logVerify = command({
       });
       if (!found.isDirectory()) return verifyFile(ctx, target);
     }
+    if (target !== undefined && ctx.options.node !== undefined)
+      throw new EngineError("BAD_OPTION", "give either --node or a copy to verify, not both");
     mustHaveNoReceiptOptions(ctx.options);
     if (ctx.options.entry !== undefined || ctx.options.hash !== undefined)
       throw new EngineError(

@@ -6,7 +6,7 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { REAL_ADMIN_DEPS } from "../../engine/calls/task-deps.ts";
-import { fetchStatuses } from "../../engine/client/cluster.ts";
+import { fetchStatuses, namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log/client.ts";
 import { toPromise } from "../../engine/host/task.ts";
@@ -21,7 +21,7 @@ import {
 import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { logOption } from "../log/options.ts";
+import { logOption, nodeOption } from "../log/options.ts";
 import { drawMerge, paintColours, paintPlain } from "./picture.ts";
 import {
   evaluateQuorum,
@@ -44,6 +44,7 @@ export const mergeStatus = command({
   summary: "Show each node's progress in the log and what the next head waits for",
   args: [],
   options: [
+    { ...nodeOption, description: "show only this node's progress" },
     logOption,
     {
       name: "watch",
@@ -51,14 +52,21 @@ export const mergeStatus = command({
       description: "redraw on every change until interrupted; in a pipe, print one line per change",
     },
   ],
-  errors: ["UNAVAILABLE", "NOT_FOUND"],
+  errors: ["UNAVAILABLE", "NOT_FOUND", "UNKNOWN_NODE"],
   examples: ["cairn log status", "cairn log status --watch", "cairn log status --json"],
   async run(ctx) {
     const cluster = await discoverCluster(ctx.cluster);
     mustBeMainLog(ctx.options.log, cluster.name);
+    const { node } = ctx.options;
+    const shownId = node === undefined ? null : namedNode(cluster, node).id;
+    // The other nodes are still asked, since only the primary knows how far this one has come.
+    const narrowed = (view: MergeView): MergeView => ({
+      ...view,
+      nodes: view.nodes.filter(({ id }) => id === (shownId ?? id)),
+    });
     if (!ctx.options.watch) {
-      const view = await toPromise(
-        fetchMergeView({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
+      const view = narrowed(
+        await toPromise(fetchMergeView({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs })),
       );
       return ctx.answer(
         statusRow(view),
@@ -68,8 +76,8 @@ export const mergeStatus = command({
     const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
     await pollAndDisplay(ctx, WATCH_EVERY_MS, async (columns) => {
       // Keep watching even if no node answers, since they may come back.
-      const view = mergeViewOf(
-        await fetchStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS)),
+      const view = narrowed(
+        mergeViewOf(await fetchStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS))),
       );
       const row = statusRow(view);
       return {

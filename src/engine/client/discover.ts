@@ -11,6 +11,7 @@ import {
   type ClientNode,
   fetchLocations,
   LOCATE_MS,
+  namedNode,
   resolveCluster,
 } from "./cluster.ts";
 import { followMembers } from "./login/members.ts";
@@ -37,6 +38,16 @@ export async function discoverCluster(
 ): Promise<ClientCluster> {
   const cluster = await resolveCluster(name, trust);
   return cluster.isPartial === true ? withAllMembers(cluster) : cluster;
+}
+
+/** The cluster with only the node of `--node`, or as it is without that option. Throws UNKNOWN_NODE. */
+export async function narrowedTo(
+  cluster: ClientCluster,
+  name: string | undefined,
+): Promise<ClientCluster> {
+  if (name === undefined) return cluster;
+  const whole = cluster.isPartial === true ? await withAllMembers(cluster) : cluster;
+  return { ...cluster, nodes: [namedNode(whole, name)] };
 }
 
 /** Resolves a cluster for a command that lists its nodes: those that were given, or all members of a login. */

@@ -4,6 +4,7 @@
  * values derived from the state.
  */
 
+import { pluralized } from "../base/text.ts";
 import type { VersionRange } from "../store/versions.ts";
 import { cannotCatchUp, type ProviderCandidate, rankProviders } from "./choose.ts";
 import { lowestHeldVersion } from "./hold.ts";
@@ -148,7 +149,7 @@ function rateLines({ rate, transfers }: SyncState): string[] {
  */
 function costLines({ requester: { progress, walk, isDelta } }: SyncState): string[] {
   if (progress === null) return [];
-  const full = `about ${progress.keys} keys, ${progress.bytes} bytes`;
+  const full = `about ${progress.keys} rows, ${progress.bytes} bytes`;
   if (!isDelta) return [`in full: ${full}; there is nothing here to compare with`];
   return [
     `in full: ${full}; as differences${walk === null ? " less" : `, so far: ${walk.runCount} runs, ${walk.takenCount} rows`}`,
@@ -158,13 +159,13 @@ function costLines({ requester: { progress, walk, isDelta } }: SyncState): strin
 function whyOf({ requester, config }: SyncState, own: VersionRange): string {
   const { flag, floor, isForced, replies } = requester;
   if (flag?.isForced === true || isForced)
-    return `${config.self} is syncing because an operator forced it; it had ${Math.max(floor, own.last)}`;
+    return `${config.self} is syncing because an operator forced it; it had version ${Math.max(floor, own.last)}`;
   if (flag !== null)
     return `${config.self} is syncing: its store is incomplete, and it must reach at least version ${floor}`;
   const ahead = [...replies].filter(([, reply]) => !reply.synchronizing && reply.last > own.last);
   if (!cannotCatchUp(own, replies.values()))
-    return `${config.self} need not sync: it has ${own.first} to ${own.last}, and can catch up from there`;
-  return `${config.self} must sync: it ends at ${own.last}, and ${ahead.map(([peer, { first }]) => `${peer} begins at ${first}`).join(", ")}`;
+    return `${config.self} need not sync: it has versions ${own.first} to ${own.last}, and can catch up from there`;
+  return `${config.self} must sync: it ends at version ${own.last}, and ${ahead.map(([peer, { first }]) => `${peer} begins at version ${first}`).join(", ")}`;
 }
 
 function waitOf({ requester }: SyncState): string {
@@ -174,7 +175,7 @@ function waitOf({ requester }: SyncState): string {
     return "it waits for members to report their versions, or for one that can provide";
   if (phase === "clearing" && start === null)
     return `it waits for ${provider}'s snapshot, which waits for a hold from the leader`;
-  return `it waits for ${provider}: ${durable === null ? "" : `${durable.number} ${durable.isDelta ? "steps" : "chunks"} of ${durable.version} are here, `}${phase}`;
+  return `it waits for ${provider}: ${durable === null ? "" : `it has ${pluralized(durable.number, durable.isDelta ? "step" : "chunk")} of the snapshot at version ${durable.version}, `}${phase}`;
 }
 
 function candidateLine({ peer, why, behind }: ProviderCandidate, provider: string | null): string {

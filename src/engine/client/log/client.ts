@@ -26,6 +26,7 @@ import {
   resolveCluster,
   timeoutPerNode,
 } from "../cluster.ts";
+import { narrowedTo } from "../discover.ts";
 import { followRedirects } from "../redirects.ts";
 import { HttpRefusal } from "../retry.ts";
 
@@ -72,7 +73,7 @@ type RequestOptions = {
 type Addressed = {
   readonly cluster: ClientCluster | string | undefined;
   readonly timeoutMs: number;
-  readonly options: { readonly log: string };
+  readonly options: { readonly log: string; readonly node?: string | undefined };
 };
 
 /**
@@ -85,7 +86,7 @@ export async function openLogAccess(
 ): Promise<LogAccess> {
   const cluster = typeof given === "object" ? given : await resolveCluster(given);
   mustBeMainLog(options.log, cluster.name);
-  const found = await addressesOf(cluster, timeoutMs);
+  const found = await addressesOf(await narrowedTo(cluster, options.node), timeoutMs);
   const vkey = parseVkey(
     cluster.vkey ??
       (await firstAnswer(found.addresses, timeoutMs, (address, withinMs) =>

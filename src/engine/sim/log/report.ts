@@ -169,8 +169,9 @@ export function statusLine(scenario: ScriptedLog): string {
 }
 
 /** The output of `merge status`: the sizes on the primary, then on each secondary, frontend and storage node. */
-export function statusLines(scenario: ScriptedLog): string[] {
+export function statusLines(scenario: ScriptedLog, only: NodeId | null = null): string[] {
   const { primary, secondaries, frontends, storages } = scenario.shape;
+  const isShown = (id: NodeId): boolean => id === (only ?? id);
   const config = scenario.config(primary);
   const { log } = config;
   const snap = scenario.snapOf(primary);
@@ -187,7 +188,8 @@ export function statusLines(scenario: ScriptedLog): string[] {
           `${primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`,
         ]),
   ];
-  for (const id of secondaries) {
+  if (!isShown(primary)) lines.length = 0;
+  for (const id of secondaries.filter(isShown)) {
     const position = readPosition(snap, config, id);
     const { orderSize, storedSize, verifiedSize } = mergeRows.copy(scenario.snapOf(id), log);
     const cosigned = mergeRows.cosigned(scenario.snapOf(id), log);
@@ -195,11 +197,11 @@ export function statusLines(scenario: ScriptedLog): string[] {
       `${id}: position ${position.kind === "ok" ? position.value.size : position.kind}, order ${orderSize}, stored ${storedSize}, verified ${verifiedSize}, cosigned ${cosigned?.size ?? "nothing"}`,
     );
   }
-  for (const id of frontends)
+  for (const id of frontends.filter(isShown))
     lines.push(`${id}: serves ${mergeRows.published(scenario.snapOf(id), log)?.size ?? "nothing"}`);
-  for (const id of storages) {
+  for (const id of storages.filter(isShown)) {
     const { nextSeq, settledSeq } = readCounters(scenario.snapOf(id), scenario.config(id));
-    lines.push(`${id}: took ${nextSeq} entries, ${settledSeq} settled`);
+    lines.push(`${id}: took ${pluralized(nextSeq, "entry", "entries")}, ${settledSeq} settled`);
   }
   return lines.map(shortenHashes);
 }

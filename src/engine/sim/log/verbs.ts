@@ -14,6 +14,7 @@ import { stepKey } from "../../operations/log/merge-loop.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
 import type { VerbArgs } from "../scenario/words.ts";
+import { nodeAmong } from "../scenario/words.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
@@ -114,12 +115,16 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "merge status",
-    usages: [""],
+    usages: ["[NODE]"],
     example: "merge status",
     summary:
       "show the sizes on every disk: order, currentsize, positions, signed and served heads, entries on storage nodes",
     isReading: true,
-    run: ({ scenario }) => statusLines(scenario),
+    run({ scenario }, words) {
+      const named = words.optional("node");
+      const id = named === null ? null : nodeAmong(scenario.nodeIds, named);
+      return statusLines(scenario, id);
+    },
   },
   {
     name: "merge explain",

@@ -218,7 +218,7 @@ const log: readonly CommandMapping[] = [
     summary:
       "add each file as an entry; without files, text=TEXT adds that text, and count=N generated entries; at= names the storage node",
     keys: ["text", "count", "from", "bytes", "hex", "pem", "start", "at"],
-    options: { "--lines": "", "--pem": "", "--wait sequenced|signed": "" },
+    options: { "--lines": "", "--pem": "", "--wait sequenced|signed": "", "--node NODE": "at=$" },
     words([file]) {
       if (file === undefined) return ["*"];
       throw new EngineError(
@@ -235,7 +235,7 @@ const log: readonly CommandMapping[] = [
       throw refuse(`log add: --wait is ${state}, expected sequenced or signed`);
     },
   },
-  { name: "log status", verb: "merge status" },
+  { name: "log status", verb: "merge status", args: "[NODE]" },
   {
     ...promote,
     name: "log promote",

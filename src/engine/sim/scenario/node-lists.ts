@@ -71,9 +71,10 @@ export function forEachNode(
   );
   const isText = args.some((word, at) => word !== call[length + at]);
   const calls = forEachArgument(call, length, forms, nodesOf);
-  return key === undefined || isText
+  const takesArgument = forms.some((form) => /^\[?NODE\b/.test(form));
+  return (key === undefined && !takesArgument) || isText
     ? calls
-    : calls.flatMap((each) => forEachTarget(each, key, nodesOf));
+    : calls.flatMap((each) => forEachTarget(each, key ?? null, nodesOf));
 }
 
 const slotsOf = (form: string): string[] => form.split(" ").filter((slot) => !slot.includes("="));
@@ -108,14 +109,18 @@ function forEachArgument(
   return [call];
 }
 
-function forEachTarget(call: VerbCall, key: string, nodesOf: NodesOfWord): VerbCall[] {
+/** Rewrites the word that names a node as `key=`, or without a `key` as an argument. */
+function forEachTarget(call: VerbCall, key: string | null, nodesOf: NodesOfWord): VerbCall[] {
   const isOption = (word?: Word): boolean => word?.key === null && word.value === "--node";
   const at = call.findIndex(
     (word, place) =>
-      (TARGET_KEYS.includes(word.key ?? "") || isOption(call[place - 1])) &&
-      nodesOf(word.value) !== null,
+      isOption(call[place - 1]) ||
+      (TARGET_KEYS.includes(word.key ?? "") && nodesOf(word.value) !== null),
   );
   const from = isOption(call[at - 1]) ? at - 1 : at;
-  const nodes = at < 0 ? null : nodesOf(call[at]?.value ?? "");
-  return nodes?.map((value) => call.toSpliced(from, at + 1 - from, { key, value })) ?? [call];
+  const named = call[at]?.value;
+  if (named === undefined) return [call];
+  return (nodesOf(named) ?? [named]).map((value) =>
+    call.toSpliced(from, at + 1 - from, { key, value }),
+  );
 }

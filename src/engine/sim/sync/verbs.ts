@@ -7,7 +7,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { sizeText } from "../../base/text.ts";
+import { pluralized, sizeText } from "../../base/text.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
 import { KEY_BYTES_MAX } from "../../store/limits.ts";
 import { applyBatch } from "../../store/memory.ts";
@@ -145,9 +145,9 @@ function statusLines(scenario: ScriptedPaxos, id: NodeId): string[] {
   const copied =
     copy === null
       ? ""
-      : `, ${copy.complete ? "every key" : `${copy.chunks} ${copy.mode === "delta" ? "steps" : "chunks"}`} of ${copy.version} durable${progressText(copy.progress)}`;
+      : `, ${copy.complete ? "every row" : pluralized(copy.chunks, copy.mode === "delta" ? "step" : "chunk")} of the snapshot at version ${copy.version} durable${progressText(copy.progress)}`;
   return [
-    `${id}: ${phase}${provider === null ? "" : ` from ${provider}`}${synchronizing ? `, flag on, floor ${floor}` : ""}${copied}`,
+    `${id}: ${phase}${provider === null ? "" : ` from ${provider}`}${synchronizing ? `, flag on, must reach version ${floor}` : ""}${copied}`,
     ...provides.map((each) => `  to ${each.to}: ${transferText(each)}`),
     ...(rate === null
       ? []
@@ -162,7 +162,7 @@ function statusLines(scenario: ScriptedPaxos, id: NodeId): string[] {
 const progressText = (progress: ProgressStatus | null): string =>
   progress === null
     ? ""
-    : `, ${progress.keysDone} of about ${progress.keys} keys came, ${progress.percent} %, limited by ${progress.limitedBy}`;
+    : `, ${progress.keysDone} of about ${progress.keys} rows came, ${progress.percent} %, limited by ${progress.limitedBy}`;
 
 function transferText({
   phase,
@@ -174,7 +174,7 @@ function transferText({
 }: SyncStatus["provides"][number]): string {
   if (phase === "holding") return "holding";
   const limit = limitedBy === null ? "" : `, limited by ${limitedBy}`;
-  return `${phase}, snapshot ${version}, ${chunksAcknowledged} of ${chunksSent} chunks acknowledged, ${bytesSent} bytes${limit}`;
+  return `${phase}, snapshot at version ${version}, ${chunksAcknowledged} of ${chunksSent} chunks acknowledged, ${bytesSent} bytes${limit}`;
 }
 
 function diskLine(id: NodeId, snap: Snapshot): string {
@@ -195,7 +195,7 @@ function diskLine(id: NodeId, snap: Snapshot): string {
       acceptsKeys.accepted(Number.MAX_SAFE_INTEGER),
     ),
   ].length;
-  return `${id}: ${flagged}, floor ${syncRows.floor(snap)}, ${where}; ${keys} keys, ${accepted} accepted versions`;
+  return `${id}: ${flagged}, floor ${syncRows.floor(snap)}, ${where}; ${keys} rows, ${accepted} accepted versions`;
 }
 
 const FIRST_KEY = new Uint8Array(0);
