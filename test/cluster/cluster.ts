@@ -36,7 +36,7 @@ export class Cluster implements AsyncDisposable {
   readonly token: string | null = null;
   protected readonly upWords: readonly string[] = ["--no-merge"];
   private opened: UpBench | null = null;
-  private up: { readonly child: Bun.Subprocess; readonly ready: Ready } | null = null;
+  private up: Awaited<ReturnType<UpBench["up"]>> | null = null;
   /** By node ID, or by the name given to `spawn`. */
   private readonly children = new Map<string, Child>();
 
@@ -95,6 +95,11 @@ export class Cluster implements AsyncDisposable {
   async stopUp(): Promise<void> {
     this.up?.child.kill("SIGTERM");
     await this.up?.child.exited;
+  }
+
+  /** All that `cairn up` has logged, once it has ended. */
+  upLog(): Promise<string> {
+    return this.up?.errors ?? notOpen();
   }
 
   /** `program` is everything before `node run`. Does not wait for the node. */

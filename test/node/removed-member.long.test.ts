@@ -5,7 +5,7 @@ import { OwnRemoval, REMOVAL_GRACE_CHECKS } from "../../src/engine/operations/me
 import { Cluster, isOver } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { must } from "../cluster/members.ts";
-import { healthOf, isAlive, statusOf } from "./up-bench.ts";
+import { healthOf, isAlive } from "./up-bench.ts";
 
 const diskOf = (byte: number): Uint8Array => new Uint8Array(8).fill(byte);
 
@@ -70,17 +70,14 @@ test("a removed member exits with 0, `up --restart` leaves it, and it stays up i
     (isUp) => !isUp,
     60_000,
   );
-  // As Kubernetes does. It would fail on the node's lock if `up` had started the node again.
+  await cluster.stopUp();
+  expect(await cluster.upLog()).not.toContain("restarting it");
+  cluster.ids = ["a", "b", "c"];
+  await cluster.startAll();
+  // Kubernetes restarts a node whatever its status. The next removal lasts longer than d would need to exit.
   cluster.launch("d");
   const health = () => fetch(`${d.admin}/health`).then((answer) => answer.text(), String);
   await eventually(health, (text) => text.includes("no longer a member"), 60_000);
-  expect((await statusOf(d))?.pid).toBe(cluster.process("d").pid);
-  await cluster.stop("d");
-  await cluster.stopUp();
-  cluster.ids = ["a", "b", "c"];
-  await cluster.startAll();
-  // The second removal takes at least as many checks as the restarted node would need to exit.
-  cluster.launch("d");
   await must(cluster, "node", "remove", "c", "--yes", "--timeout", "60s");
   // The installed service restarts only after a failure.
   expect([await cluster.process("c").exited, await healthOf(c)]).toEqual([0, 0]);

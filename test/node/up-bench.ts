@@ -92,12 +92,17 @@ export class UpBench implements AsyncDisposable {
   /** Starts `up` on this bench's data folder and waits for its ready line. */
   async up(
     ...words: string[]
-  ): Promise<{ child: Bun.Subprocess<"pipe", "pipe", "pipe">; ready: Ready; line: string }> {
+  ): Promise<{
+    child: Bun.Subprocess<"pipe", "pipe", "pipe">;
+    ready: Ready;
+    line: string;
+    errors: Promise<string>;
+  }> {
     const child = this.spawn("up", "--data", this.data, ...words);
     const errors = new Response(child.stderr).text();
     const line = await firstLine(child.stdout);
     if (line === null) throw new Error(`up ended with ${await child.exited}: ${await errors}`);
-    return { child, ready: JSON.parse(line) as Ready, line };
+    return { child, ready: JSON.parse(line) as Ready, line, errors };
   }
 
   /** How the replicated stores of each two nodes differ: empty where all are equal. */

@@ -1,5 +1,5 @@
 /** The policy file on a node, and the HTTP requests to witnesses, against servers on loopback. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
@@ -165,6 +165,22 @@ describe("the policy file", () => {
   ])("is unusable: %s", async (why, content) => {
     expect((await read(content))?.problem).toContain(why);
   });
+});
+
+test("a probe is not repeated before its Retry-After", async () => {
+  let count = 0;
+  const headers = { "retry-after": "300" };
+  await using server = serve(() => new Response(String(++count), { status: 429, headers }));
+  const witness = { kind: "witness", name: "w", vkey: {}, url: server.url.origin };
+  const links = new WitnessLinks();
+  using clock = spyOn(performance, "now");
+  const counts: number[] = [];
+  for (const nowMs of [0, 299_000, 301_000]) {
+    clock.mockReturnValue(nowMs);
+    await links.reachesQuorum({ witnesses: [witness], quorum: witness });
+    counts.push(count);
+  }
+  expect(counts).toEqual([1, 1, 2]);
 });
 
 test("a probe takes any answer of a witness, and asks it only once", async () => {
