@@ -97,6 +97,8 @@ async function loseCluster(guest: DebianGuest, cluster: VolumeCluster): Promise<
   await guest.run("cp /opt/required /opt/synced");
   await cluster.run("volume", "resize", "far", "96M");
   await guest.until(`[ $(blockdev --getsize64 /dev/cairn/far) = ${96 * MIB} ]`);
+  // udev probes the grown device. In an outage its read would hold a lock that `dd` needs.
+  await guest.run("udevadm settle");
   await cluster.kill(...cluster.ids);
   await guest.run(`systemd-run -p KillMode=none ${LARGE_WRITE}`);
   await guest.until(`[ $(awk '{ print $2 }' ${IN_FLIGHT}) -gt 16 ]`);
