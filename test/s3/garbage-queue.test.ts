@@ -145,3 +145,23 @@ test("a node that is short of space keeps what a backup holds, also through a re
   bench.run(5_000);
   expect(storedAt(bench)).toEqual([1, 0, 1]);
 });
+
+test("a long sweep does not keep a node that is short of space from the queue, and still ends", () => {
+  const bench = filled(100);
+  const { collector } = bench.at(B).table;
+  const { saved } = collector as never as { saved: { value: { sweep: object | null } } };
+  const bytesEach = collector.storedBytes / 100;
+  bench.wait([bench.clients.remove(A, "k0")]);
+  bench.wait([
+    bench.clients.operate(B, "sweep", function* () {
+      yield* collector.sweepSoon();
+      return "due";
+    }),
+  ]);
+  fillDisk(bench, B);
+  expect(bench.rounds([B])).toEqual(["0 waiting, 1 deleted"]);
+  expect(saved.value.sweep).not.toBeNull();
+  bench.run(30_000);
+  expect([saved.value.sweep, storedAt(bench)[1]]).toEqual([null, 99]);
+  expect(collector.storedBytes / bytesEach).toBeWithin(99, 101);
+});

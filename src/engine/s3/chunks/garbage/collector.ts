@@ -42,6 +42,8 @@ const WATCHED_COUNT_MAX = 1_000_000;
 const HOLD_COUNT_MAX = 64;
 /** The pause between the pages of a background sweep. */
 const SWEEP_PAUSE_MS = 20;
+/** While space is short, a round sweeps only this long, so that the queue's garbage need not wait for the whole sweep. */
+const SWEEP_SLICE_MS = 1_000;
 
 /**
  * The state of this node's copy of a chunk. It is `live` if the chunk's row lists this node, and
@@ -207,7 +209,7 @@ export class ChunkCollector {
 
   /** Starts or resumes a sweep. */
   private *sweepIfDue(deleted: Tally, options: CollectOptions): Task {
-    const { deps, saved, repairer } = this;
+    const { deps, saved, repairer, store } = this;
     const changes = deps.diskChanges();
     // What became garbage before the rows had a queue needs a sweep.
     const hasQueue = deps.read(s3FormatOf) >= GC_QUEUE_FORMAT;
@@ -225,12 +227,20 @@ export class ChunkCollector {
     const collect = (ids: readonly ChunkId[]): Task<boolean> =>
       this.collectWatching(ids, found, options);
     let isComplete = true;
-    yield* this.store.eachPage(sweep.from, function* ({ ids, position }) {
-      if (position !== null) yield* saved.advance({ sweep: { from: position, ...counted() } });
+    let isPaused = false;
+    const sliceEndMs = deps.monotonicMs() + SWEEP_SLICE_MS;
+    yield* store.eachPage(sweep.from, function* ({ ids, position }) {
+      if (position !== null) {
+        yield* saved.advance({ sweep: { from: position, ...counted() } });
+        const isSliceOver = position !== sweep.from && deps.monotonicMs() >= sliceEndMs;
+        isPaused = isSliceOver && store.isShortOfSpace;
+        if (isPaused) return "stop";
+      }
       if (!(yield* repairer.lock.hold(collect(ids)))) isComplete = false;
-      yield* sleep(deps, SWEEP_PAUSE_MS, "collect");
+      return yield* sleep(deps, SWEEP_PAUSE_MS, "collect");
     });
-    yield* saved.save({ sweep: null, ...counted(), ...(isComplete ? {} : { basis: "" }) });
+    if (!isComplete) saved.set({ basis: "" });
+    if (!isPaused) yield* saved.save({ sweep: null, ...counted() });
   }
 
   private *discardDrafts(): Task {

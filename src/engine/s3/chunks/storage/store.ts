@@ -48,6 +48,8 @@ export type ChunkWorker = { readonly pipe: Pipe<LaneChunkCalls>; readonly traffi
 /** The main thread's connections to the running worker threads. The list grows as more are started. */
 export type ChunkWorkers = readonly [ChunkWorker, ...ChunkWorker[]];
 
+type PageWork = (page: ChunkPage) => Task<unknown>;
+
 export class ChunkStore {
   /** Chunks that a reader or the scrubber found damaged or missing here. */
   readonly suspects = new Set<ChunkId>();
@@ -173,16 +175,16 @@ export class ChunkStore {
 
   /**
    * Runs `work` on every stored chunk, the rows first. Those that are sealed meanwhile may be missed.
-   * `from` is empty, or the position of a page.
+   * `from` is empty, or the position of a page. The listing ends early if `work` returns "stop".
    */
-  *eachPage(from: string, work: (page: ChunkPage) => Task): Task {
+  *eachPage(from: string, work: PageWork): Task {
     const firstShard = isShardName(from) ? from : "";
     for (const ids of firstShard === "" ? this.small.pages(from || undefined) : [])
-      yield* work({ ids, position: ids[0] ?? null });
+      if ((yield* work({ ids, position: ids[0] ?? null })) === "stop") return;
     yield* this.eachFilePage("all", firstShard, work);
   }
 
-  *eachFilePage(which: "all" | "misplaced", from: string, work: (page: ChunkPage) => Task): Task {
+  *eachFilePage(which: "all" | "misplaced", from: string, work: PageWork): Task {
     const pageLength = IDS_PER_PAGE * FIRST_CHUNK.length;
     for (const shard of (yield* this.lane.call("shards")).filter((each) => each >= from)) {
       const joined = yield* this.lane.call("list", shard, which);
@@ -192,7 +194,7 @@ export class ChunkStore {
         const ids = Array.from({ length: bytes.length / ID_BYTES }, (_, index) =>
           bytes.subarray(index * ID_BYTES, (index + 1) * ID_BYTES).toHex(),
         );
-        yield* work({ ids, position: at === 0 ? shard : null });
+        if ((yield* work({ ids, position: at === 0 ? shard : null })) === "stop") return;
       }
     }
   }
