@@ -14,8 +14,8 @@ import { canMount, onSmallDisk } from "./small-disk.ts";
 
 const ROUNDS = isCampaignTier ? 20 : 2;
 const DISK_MIB = 160;
-/** The share of the first round that a later one must store. The node's own files vary by a few MiB. */
-const SHARE = 0.9;
+/** A later round may store this much less than the first, since the node's own records vary. */
+const NOISE_BYTES = MIB;
 const GIVE_UP_MS = 90_000;
 const CLIENTS = 4;
 
@@ -125,7 +125,9 @@ for (const [name, open] of Object.entries(SERVICES))
       const rounds = [await round(service, 0)];
       const first = rounds[0]!.stored;
       expect((first * service.itemBytes) / MIB).toBeWithin(DISK_MIB / 4, DISK_MIB);
-      while (rounds.length < ROUNDS) rounds.push(await round(service, Math.floor(first * SHARE)));
+      // Each client's last item may have fitted only by chance.
+      const wanted = first - Math.max(CLIENTS, Math.ceil(NOISE_BYTES / service.itemBytes));
+      while (rounds.length < ROUNDS) rounds.push(await round(service, wanted));
       const counts = rounds.map(({ stored }) => stored).join(" ");
       const waitMs = Math.round(Math.max(...rounds.map(({ longestMs }) => longestMs)));
       console.log(`note: ${name}: ${counts} items; the longest wait for space was ${waitMs} ms`);

@@ -118,6 +118,6 @@ export function smallChunksOn(disk: Disk, halt: (error: EngineError) => void): S
     },
     keys: (from, countMax) => disk.smallKeys(from, LAST_KEY, countMax),
     commit: (batch) => commitServiceRows(disk, "small", batch, halt),
-    freePageBytes: () => disk.environmentStat().small?.freeBytes ?? 0,
+    slackBytes: () => (disk.environmentStat().small?.freeBytes ?? 0) + disk.storeSlackBytes(),
   };
 }

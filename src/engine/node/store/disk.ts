@@ -20,6 +20,7 @@ import { endRest } from "../../os/beat.ts";
 import { atTickEnd } from "../../os/tick.ts";
 import { copiedOps } from "../../store/batch.ts";
 import { fileBytesOf } from "../../store/lmdb/file.ts";
+import { reservedBytesOf } from "../../store/lmdb/space.ts";
 import {
   type Environment,
   type EnvironmentSnapshot,
@@ -83,6 +84,8 @@ export type Disk = {
   smallKeys(from: Uint8Array, to: Uint8Array, count: number): Uint8Array[];
   /** Returns the statistics of each LMDB environment that has been used. */
   environmentStat(): Readonly<Partial<Record<EnvironmentName, EnvironmentStat>>>;
+  /** The disk space that the store's file holds without using it: its free pages and its reservation. */
+  storeSlackBytes(): number;
   /** Bytes that this user may still write to the file system. */
   freeBytes(): number;
   /** Whether too little space is left to accept anything new: below 5 % or below 1 GiB. */
@@ -435,6 +438,10 @@ class RealDisk implements Disk {
   isLowOnSpace(): boolean {
     const { freeBytes, totalBytes } = spaceOf(this.dir);
     return freeBytes < totalBytes * LOW_SPACE_SHARE;
+  }
+
+  storeSlackBytes(): number {
+    return this.environment("store").stat().freeBytes + reservedBytesOf(this.dataPath("store"));
   }
 
   storeRoomBytes(): number {

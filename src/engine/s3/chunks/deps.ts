@@ -67,8 +67,8 @@ export type SmallChunkDb = {
   keys(from: Uint8Array, countMax: number): readonly Uint8Array[];
   /** Resolves when the batch is durable, or with false if the disk is full. */
   commit(batch: WriteBatch): Future<boolean>;
-  /** Space inside the database's file that deleted rows have left. */
-  freePageBytes(): number;
+  /** The space that deleted rows have left inside the database's file, and that the store holds without using it. */
+  slackBytes(): number;
 };
 
 /** A disk that holds chunks. `seenId` is the ID in its marker file. */

@@ -11,13 +11,13 @@ import { ChunkSpace, diskFull } from "./space.ts";
 export const IDS_PER_PAGE = 256;
 
 export class SmallChunks {
-  /** The space for small chunks. The database file never shrinks, so its free pages count. */
+  /** The space for small chunks. The database files never shrink, so their slack counts. */
   readonly freeSpace: ChunkSpace;
   private readonly rows: SmallChunkDb;
 
   constructor({ files, small }: Pick<S3Deps, "files" | "small">) {
     this.rows = small;
-    this.freeSpace = new ChunkSpace(files, () => small.freePageBytes());
+    this.freeSpace = new ChunkSpace(files, () => small.slackBytes());
   }
 
   /** Returns the chunk's only block, or null. */

@@ -30,15 +30,15 @@ export const diskFull = (): EngineError => new EngineError("CHUNK_FULL", "the di
 
 export class ChunkSpace {
   private readonly files: Files;
-  private readonly freePageBytes: () => number;
+  private readonly slackBytes: () => number;
   private measured: Space | null = null; // the baseline for `leftBytes` and `leftFiles`
   private leftBytes = 0;
   private leftFiles = 0;
 
-  /** `freePageBytes` gives the space that deleted rows have left inside a database. */
-  constructor(files: Files, freePageBytes: () => number = () => 0) {
+  /** `slackBytes` gives the space that databases hold without using it, which counts as free. */
+  constructor(files: Files, slackBytes: () => number = () => 0) {
     this.files = files;
-    this.freePageBytes = freePageBytes;
+    this.slackBytes = slackBytes;
   }
 
   /** Whether this many bytes would fit now. */
@@ -68,9 +68,9 @@ export class ChunkSpace {
     if (space === this.measured) return;
     const reserve = diskReserveOf(space);
     // Free pages may be too scattered to use, so half of the reserve is kept in any case.
-    const pages = space.freeBytes < 2 * reserve ? this.freePageBytes() : 0;
+    const slack = space.freeBytes < 2 * reserve ? this.slackBytes() : 0;
     this.measured = space;
-    this.leftBytes = space.freeBytes - reserve + Math.min(pages, reserve / 2);
+    this.leftBytes = space.freeBytes - reserve + Math.min(slack, reserve / 2);
     this.leftFiles = usableInodes(space);
   }
 }
