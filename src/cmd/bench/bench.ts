@@ -14,7 +14,7 @@ import { formatTable } from "../cli/table.ts";
 import { nullIfAborted } from "../cli/until-aborted.ts";
 import type { MergeNumbers, MergeRound, MergeSettings } from "./merge.ts";
 import { s3Bench } from "./s3.ts";
-import { median, roundsOption, roundToHundredths } from "./statistics.ts";
+import { fromOption, median, roundsOption, roundToHundredths } from "./statistics.ts";
 import { benchVolume } from "./volume.ts";
 
 /** The keys required in the JSON result of the `--beside` program. Further keys are passed through. */
@@ -55,6 +55,7 @@ const merge = command({
       description: "bytes per entry, at least 8",
     },
     { ...roundsOption, default: "4" },
+    fromOption,
     {
       name: "k",
       type: "count",
@@ -110,7 +111,8 @@ const merge = command({
 type Options = Readonly<
   Record<"entries" | "bytes" | "rounds" | "k" | "storagequorum" | "warm-up", number>
 > &
-  Pick<MergeSettings, "processes" | "receipts"> & { readonly beside: string | undefined };
+  Pick<MergeSettings, "processes" | "receipts"> &
+  Readonly<Record<"beside" | "from", string | undefined>>;
 
 async function benchMerge(
   ctx: Pick<Context, "signal" | "logLine" | "answer" | "exitWith"> & { readonly options: Options },
@@ -135,6 +137,7 @@ async function benchMerge(
   for (let round = 1; round <= rounds; round++) {
     const result: MergeRound = await runMergeRound({
       ...settings,
+      from: ctx.options.from,
       signal: ctx.signal,
       logLine: ctx.logLine,
     });
@@ -309,6 +312,7 @@ const kv = command({
     },
     { name: "bytes", type: "count", value: "N", default: "256", description: "bytes per value" },
     { ...roundsOption, default: "4" },
+    fromOption,
     {
       name: "kills",
       type: "count",
@@ -353,6 +357,7 @@ const sync = command({
     },
     { name: "bytes", type: "count", value: "N", default: "1024", description: "bytes per value" },
     { ...roundsOption, default: "1" },
+    fromOption,
     {
       name: "seconds",
       type: "count",

@@ -54,8 +54,17 @@ export class BenchCluster implements AsyncDisposable {
   }
 
   /** Starts a cluster with an empty log and store. `words` are extra options for `up`. */
-  static async start(...words: readonly string[]): Promise<BenchCluster> {
+  static start(...words: readonly string[]): Promise<BenchCluster> {
+    return BenchCluster.startFrom(undefined, ...words);
+  }
+
+  /** The same, with a copy of the stopped cluster in the directory `from`, if one is given. */
+  static async startFrom(
+    from: string | undefined,
+    ...words: readonly string[]
+  ): Promise<BenchCluster> {
     const folder = await mkdtemp(join(tmpdir(), "cairn-bench-"));
+    if (from !== undefined) await copyCluster(from, folder);
     const up = [
       "up",
       "--data",
@@ -119,6 +128,16 @@ export class BenchCluster implements AsyncDisposable {
     await this.stop();
     await rm(this.folder, { recursive: true, force: true });
   }
+}
+
+/** Copies a cluster into the folder, or removes the folder and throws BAD_OPTION. `cp` keeps the holes of sparse files. */
+async function copyCluster(from: string, folder: string): Promise<void> {
+  const copy = ["cp", "-a", "--", `${from}/.`, join(folder, "data")];
+  const child = Bun.spawn(copy, { stdin: "ignore", stdout: "ignore", stderr: "pipe" });
+  const reason = await child.stderr.text();
+  if ((await child.exited) === 0) return;
+  await rm(folder, { recursive: true, force: true });
+  throw new EngineError("BAD_OPTION", `--from ${from}: ${reason.trim()}`);
 }
 
 type Ready = { readonly nodes: readonly BenchNode[]; readonly log: { readonly vkey: string } };

@@ -28,6 +28,7 @@ import {
 export type KvBenchOptions = Readonly<Record<"seconds" | "bytes" | "rounds" | "kills", number>> & {
   readonly via: string;
   readonly beside: string | undefined;
+  readonly from: string | undefined;
 };
 /** One store's results in a round. `peer` names the store and client; `killedMs` has each failover time. */
 type Side = KvNumbers & { readonly peer: string; readonly killedMs: readonly number[] };
@@ -67,8 +68,8 @@ export async function benchKv(ctx: KvContext): Promise<void> {
 }
 
 async function ownSide(ctx: KvContext, kills: number): Promise<Side> {
-  const { bytes, seconds, via, beside } = ctx.options;
-  await using cluster = await BenchCluster.start("--no-merge", "--restart");
+  const { bytes, seconds, via, beside, from } = ctx.options;
+  await using cluster = await BenchCluster.startFrom(from, "--no-merge", "--restart");
   const leader = await awaitBenchLeader(cluster, ctx.signal);
   const others = cluster.nodes.filter(({ id }) => id !== leader.id);
   const urls = [leader, ...(via === "spread" ? others : [])].map(({ admin }) => admin);

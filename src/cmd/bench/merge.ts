@@ -37,6 +37,8 @@ export type MergeSettings = {
   readonly singles: number;
 };
 export type MergeBench = MergeSettings & {
+  /** The directory of a stopped cluster, of which a copy is measured. */
+  readonly from?: string | undefined;
   readonly signal: AbortSignal;
   /** Prints one progress line. */
   readonly logLine: (text: string) => void;
@@ -94,7 +96,8 @@ const STUCK_SECONDS = 60;
 export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
   const loadBefore = loadavg()[0] ?? 0;
   const { k, storagequorum } = bench;
-  await using cluster = await BenchCluster.start(
+  await using cluster = await BenchCluster.startFrom(
+    bench.from,
     "--backupquorum",
     String(k),
     "--storagequorum",
@@ -104,10 +107,12 @@ export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
   );
   const { nodes } = cluster;
   const load = { nodes, entryBytes: bench.bytes, receipts: bench.receipts, signal: bench.signal };
-  await race(bench, cluster, { ...load, from: 0, to: bench.warmUp }, () => {});
+  const { sequenced: first } = await cluster.reached();
+  const warm = first + bench.warmUp;
+  await race(bench, cluster, { ...load, from: first, to: warm }, () => {});
   using watch = new UsageWatch(cluster.pid);
-  const end = bench.warmUp + bench.entries;
-  const measured = await measure(bench, cluster, watch, { ...load, from: bench.warmUp, to: end });
+  const end = warm + bench.entries;
+  const measured = await measure(bench, cluster, watch, { ...load, from: warm, to: end });
   const loadAfter = loadavg()[0] ?? 0;
   const singles = await timeSingleEntries({ ...load, from: end }, bench.singles);
   bench.logLine("fsck of a frontend, then of each disk");

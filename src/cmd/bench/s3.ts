@@ -12,7 +12,7 @@ import { type S3Access, S3Client, type S3ClientRequest } from "../../engine/clie
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { nullIfAborted } from "../cli/until-aborted.ts";
-import { latencyPercentiles, roundToHundredths } from "./statistics.ts";
+import { fromOption, latencyPercentiles, roundToHundredths } from "./statistics.ts";
 
 const WAIT_MS = 60_000;
 const PAGE_KEYS = 1_000;
@@ -161,6 +161,7 @@ const rateText = ({ bytes, perSecond }: Row): string =>
 
 type Options = Readonly<Record<"sizes" | "keys", string> & Record<"time" | "clients", number>> & {
   readonly peer: string | undefined;
+  readonly from: string | undefined;
 };
 
 async function benchS3(
@@ -173,7 +174,7 @@ async function benchS3(
     throw new EngineError("BAD_OPTION", "--clients must be 1 to 256");
   const others = peer === undefined ? [] : [new Side("peer", peerAccesses(peer), ctx.signal)];
   const { BenchCluster } = await import("./cluster.ts");
-  await using cluster = await BenchCluster.start("--no-merge");
+  await using cluster = await BenchCluster.startFrom(ctx.options.from, "--no-merge");
   const trust = new Trust();
   const nodes = cluster.nodes.map((node) => ({ ...node, token: null, trust }));
   const accesses = nodes.map(({ id }) =>
@@ -247,6 +248,7 @@ export const s3Bench = command({
       default: "4s",
       description: "duration of each load",
     },
+    fromOption,
     {
       name: "peer",
       type: "string",

@@ -21,6 +21,13 @@ export function latencyPercentiles(valuesMs: readonly number[]): LatencyPercenti
   return { p50Ms: at(0.5), p99Ms: at(0.99) };
 }
 
+export const fromOption = {
+  name: "from",
+  type: "string",
+  value: "DIR",
+  description: "measure a copy of this stopped cluster of `up`, instead of an empty one",
+} as const;
+
 export const roundsOption = {
   name: "rounds",
   type: "count",

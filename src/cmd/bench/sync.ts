@@ -23,6 +23,7 @@ import {
 
 export type SyncBenchOptions = Readonly<Record<"keys" | "bytes" | "rounds" | "seconds", number>> & {
   readonly beside: string | undefined;
+  readonly from: string | undefined;
 };
 type SyncContext = Pick<Context, "signal" | "logLine" | "answer"> & {
   readonly options: SyncBenchOptions;
@@ -106,7 +107,7 @@ type PeerRound = Pick<SyncRound, "seconds" | "payloadMiBPerSecond" | "idle" | "d
 
 function runPeer(
   command: string,
-  { keys, bytes, seconds }: Omit<SyncBenchOptions, "rounds" | "beside">,
+  { keys, bytes, seconds }: Omit<SyncBenchOptions, "rounds" | "beside" | "from">,
   signal: AbortSignal,
 ): Promise<PeerRound> {
   const env = {
@@ -150,7 +151,7 @@ const p99Ratio = ({ idle, during }: Pick<SyncRound, "idle" | "during">): number 
 // ------------------------------------------------------------------ our side
 
 async function oneRound({ options, signal }: SyncContext): Promise<SyncRound> {
-  await using cluster = await BenchCluster.start("--no-merge");
+  await using cluster = await BenchCluster.startFrom(options.from, "--no-merge");
   const leader = await awaitBenchLeader(cluster, signal);
   const laggard = cluster.nodes.findLast(({ id }) => id !== leader.id);
   if (laggard === undefined)

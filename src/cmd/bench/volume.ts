@@ -17,7 +17,7 @@ import { nullIfAborted } from "../cli/until-aborted.ts";
 import { compareMirrors } from "../volume/verify.ts";
 import { runComparison } from "./beside.ts";
 import { BenchCluster } from "./cluster.ts";
-import { median, roundsOption, roundToHundredths } from "./statistics.ts";
+import { fromOption, median, roundsOption, roundToHundredths } from "./statistics.ts";
 import { type FaultFigures, measureFaults } from "./volume-faults.ts";
 import { measureRates, type VolumeLoad, type VolumeRates, WORKLOAD_NAMES } from "./volume-load.ts";
 
@@ -45,6 +45,7 @@ export const benchVolume = command({
       description: "how long each workload runs",
     },
     { ...roundsOption, default: "1" },
+    fromOption,
     {
       name: "client",
       type: ["fio", "builtin"],
@@ -68,7 +69,7 @@ export const benchVolume = command({
   errors: ["BAD_OPTION", "UNAVAILABLE", "TIMEOUT", "DIFFERENCES", "NEEDS_ANSWER"],
   examples: ["cairn debug bench volume", "cairn debug bench volume --size 64M --seconds 1 --json"],
   async run(ctx) {
-    const { size: sizeBytes, seconds, rounds, uri, beside } = ctx.options;
+    const { size: sizeBytes, seconds, rounds, uri, beside, from } = ctx.options;
     if (sizeBytes < MIB || sizeBytes % MIB !== 0)
       throw new EngineError("BAD_OPTION", `invalid --size ${sizeBytes}: expected whole MiB`);
     if (seconds < 1 || rounds < 1)
@@ -76,7 +77,7 @@ export const benchVolume = command({
     const client = ctx.options.client ?? (Bun.which("fio") === null ? "builtin" : "fio");
     const load = { sizeBytes, seconds, client, signal: ctx.signal };
     if (uri === undefined) {
-      await nullIfAborted(compare(ctx, load, rounds, beside), ctx.signal);
+      await nullIfAborted(compare(ctx, load, { rounds, beside, from }), ctx.signal);
       return;
     }
     if (!(await ctx.confirm(`Overwrite the first ${sizeBytes} bytes of ${uri}.`))) return;
@@ -88,18 +89,19 @@ export const benchVolume = command({
 const ratesText = (rates: VolumeRates): string =>
   WORKLOAD_NAMES.map((row) => `${row} ${rates[row]}/s`).join(", ");
 
+type Rounds = { readonly rounds: number } & Readonly<Record<"beside" | "from", string | undefined>>;
+
 async function compare(
   ctx: Pick<Context, "answer" | "logLine">,
   load: Omit<VolumeLoad, "uri">,
-  rounds: number,
-  beside: string | undefined,
+  { rounds, beside, from }: Rounds,
 ): Promise<void> {
   const { sizeBytes, seconds, client, signal } = load;
   const settings = { sizeBytes, seconds, client, rounds, cores: availableParallelism() };
   const ours: (VolumeRates & FaultFigures)[] = [];
   const theirs: VolumeRates[] = [];
   for (let round = 1; round <= rounds; round++) {
-    const result = await runRound(load);
+    const result = await runRound(load, from);
     ours.push(result);
     await ctx.answer(
       { event: "round", round, who: "cairn", settings, ...result },
@@ -155,9 +157,13 @@ function medians<T extends Readonly<Record<string, number>>>(rounds: readonly T[
 }
 
 /** Runs one round on a fresh cluster. Throws DIFFERENCES if the volume's mirrors differ afterwards. */
-async function runRound(load: Omit<VolumeLoad, "uri">): Promise<VolumeRates & FaultFigures> {
+async function runRound(
+  load: Omit<VolumeLoad, "uri">,
+  from: string | undefined,
+): Promise<VolumeRates & FaultFigures> {
   await using closers = new AsyncDisposableStack();
-  const { nodes } = closers.use(await BenchCluster.start("--volume", `${NAME}=${load.sizeBytes}`));
+  const volume = `${NAME}=${load.sizeBytes}`;
+  const { nodes } = closers.use(await BenchCluster.startFrom(from, "--volume", volume));
   const cluster = {
     name: "the benchmark cluster",
     vkey: null,
