@@ -10,6 +10,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
 import { PROCESS_LAYOUTS, type ProcessLayout } from "../src/engine/config/process-layout.ts";
+import { runAgedBenchmarks } from "../test/aged/bench-run.ts";
 import { backupExperiments } from "../test/backup/experiments.ts";
 import { plansExperiment } from "../test/capture/plans-run.ts";
 import { writeReport } from "../test/compare/report.ts";
@@ -208,6 +209,12 @@ const experiments: readonly Experiment[] = [
     name: "audit-seeds",
     description: "1000 seeds of an audited bucket (or: audit-seeds N|A..B)",
     run: ([seeds]) => runSeeds("audit", seeds ?? "1000"),
+  },
+  {
+    name: "aged",
+    description:
+      "every benchmark on an aged cluster against a new one (or: aged SCALE, such as 0.1 for a tenth of the work)",
+    run: ([scale = "1"]) => runAgedBenchmarks(Number(scale)),
   },
   {
     name: "feed-speed",

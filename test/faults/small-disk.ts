@@ -2,7 +2,7 @@
 import { mkdirSync } from "node:fs";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
 
-const UNSHARE = ["unshare", "--mount", "--map-root-user"];
+export const UNSHARE = ["unshare", "--mount", "--map-root-user"];
 export const canMount =
   Bun.spawnSync([...UNSHARE, "mount", "-t", "tmpfs", "none", "/mnt"]).exitCode === 0;
 

@@ -36,9 +36,10 @@ export class BlockLoad {
     this.flushed = new Uint32Array(blocks);
   }
 
-  /** Writes version 0 of every block. */
-  async fill(client: RawNbd): Promise<void> {
-    await client.write(0, Buffer.concat(Array.from(this.sent, (_, block) => blockOf(block, 0))));
+  /** Writes version 0 of the blocks `[from, to)`. */
+  async fill(client: RawNbd, from = 0, to = this.sent.length): Promise<void> {
+    const blocks = Array.from({ length: to - from }, (_, at) => blockOf(from + at, 0));
+    await client.write(from * BLOCK, Buffer.concat(blocks));
     await client.flush();
   }
 
