@@ -163,7 +163,9 @@ async function runRound(
 ): Promise<VolumeRates & FaultFigures> {
   await using closers = new AsyncDisposableStack();
   const volume = `${NAME}=${load.sizeBytes}`;
-  const { nodes } = closers.use(await BenchCluster.startFrom(from, "--volume", volume));
+  const started = closers.use(await BenchCluster.startFrom(from, "--volume", volume));
+  // A copied cluster may have other volumes, so each address names ours.
+  const nodes = started.nodes.map((node) => ({ ...node, nbd: new URL(`/${NAME}`, node.nbd).href }));
   const cluster = {
     name: "the benchmark cluster",
     vkey: null,
