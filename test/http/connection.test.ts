@@ -7,6 +7,7 @@ import {
   type HttpHandler,
   textAnswer,
 } from "../../src/engine/http/types.ts";
+import { UnreadAnswers } from "../../src/engine/node/http/client-memory.ts";
 import {
   type ClientSocket,
   type ConnectionHost,
@@ -59,11 +60,12 @@ function open(
     },
     began: () => void seen.openCount++,
     ended: () => void seen.openCount--,
-    unread: (bytes) => {
-      seen.unreadBytes += bytes;
-    },
+    unread: Object.assign(new UnreadAnswers(), {
+      hold: (_, bytes: number) => {
+        seen.unreadBytes = bytes;
+      },
+    }),
     refused: () => {},
-    makeRoom: () => {},
     mustHaveRoom: () => {},
     reserve: (bytes) => {
       seen.heldBytes += bytes;

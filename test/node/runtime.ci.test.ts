@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, readlinkSync, symlinkSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { RUNTIME_SETTINGS } from "../../src/engine/os/runtime-settings.ts";
+import { runtimeSettings } from "../../src/engine/os/runtime-settings.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, healthOf } from "./up-bench.ts";
@@ -23,7 +23,7 @@ const settingsOf = (pid: number): Record<string, string> =>
   Object.fromEntries(
     wordsOf(pid, "environ")
       .map((each) => each.split("="))
-      .filter(([name]) => name! in RUNTIME_SETTINGS),
+      .filter(([name]) => name! in runtimeSettings()),
   );
 
 async function stop(): Promise<void> {
@@ -50,8 +50,8 @@ test.skipIf(!isLinux)(
       (child) => child > 0 && wordsOf(child, "cmdline")[1] === "merge",
     );
     expect(wordsOf(pid, "cmdline").slice(0, 3)).toEqual([COMPILED[0]!, "node", "run"]);
-    expect(settingsOf(pid)).toEqual({ ...RUNTIME_SETTINGS, ...own });
-    expect(settingsOf(merge)).toEqual({ ...RUNTIME_SETTINGS, ...own });
+    expect(settingsOf(pid)).toEqual({ ...runtimeSettings(), ...own });
+    expect(settingsOf(merge)).toEqual({ ...runtimeSettings(), ...own });
     await stop();
   },
 );
@@ -70,7 +70,7 @@ test.skipIf(!isLinux)(
     await eventually(isOver, Boolean, 60_000);
     expect(readFileSync(cluster.path("a", "config.toml"), "utf8")).toContain("123456789");
     const { pid } = cluster.process("a");
-    expect(settingsOf(pid)).toEqual(RUNTIME_SETTINGS);
+    expect(settingsOf(pid)).toEqual(runtimeSettings());
     expect(readFileSync(`/proc/${pid}/comm`, "utf8")).toBe("storaged\n");
     expect(readlinkSync(`/proc/${pid}/fd/7`)).toBe("/dev/zero");
     await stop();

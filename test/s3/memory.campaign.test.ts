@@ -1,9 +1,9 @@
 /** A node in a cgroup of 512 MiB, with default settings, under crowds of uploads and slow downloads. It needs root. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
-import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { readFileSync } from "node:fs";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
+import { MemoryGroup } from "../cluster/memory-group.ts";
 import { joined, type Request } from "../requests/http-client.ts";
 import { Rng } from "../requests/rng.ts";
 import { signed } from "../requests/s3-signing.ts";
@@ -18,8 +18,7 @@ const descriptors = Number(
 const CROWD = Math.min(4_096, descriptors / 8) - 100;
 const live = new Cluster();
 const object = new Rng(1).bytes(8 * MIB);
-const ownV1 = /:memory:(.*)/.exec(readFileSync("/proc/self/cgroup", "utf8"))?.[1];
-const group = join("/sys/fs/cgroup", ownV1 ? `memory/${ownV1}` : "", `cairn-${process.pid}`);
+const group = new MemoryGroup(512 * MIB);
 
 const send = (request: Request, stop?: Interruption | null, wanted?: Buffer) => {
   const url = new URL(live.node(0).s3);
@@ -30,19 +29,16 @@ const put = (key: unknown, bytes: number, stop?: Interruption) =>
 const get = (stop?: Interruption) => send({ method: "GET", path: "/crowd/object" }, stop, object);
 
 beforeAll(async () => {
-  mkdirSync(group);
-  writeFileSync(join(group, ownV1 ? "memory.limit_in_bytes" : "memory.max"), String(512 * MIB));
   await live.open(["--nodes", "1"]);
   await live.stopUp();
-  const joining = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', group];
-  live.launch(0, [...joining, ...live.bench.program]);
+  live.launch(0, group.around(live.bench.program));
   await live.serves(0);
   await send({ method: "PUT", path: "/crowd" });
   await put("object", object.length);
 });
 afterAll(async () => {
   await live[Symbol.asyncDispose]();
-  if (existsSync(group)) rmdirSync(group);
+  group.remove();
 });
 
 /** Starts a crowd in steps that the port's queue of connections holds. Returns its answers, and prints them. */

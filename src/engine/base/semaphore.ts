@@ -1,11 +1,15 @@
 /**
- * A counting semaphore for code that uses `await`. Waiters are served in order of arrival.
+ * A counting semaphore for code that uses `await`. Waiters are served in order of arrival. With
+ * "both ends", the oldest and the newest take turns, so that a client need not wait for a whole crowd.
  */
 export class Semaphore {
   private freeCount: number;
   private readonly waiting: (() => void)[] = [];
+  private readonly order: "arrival" | "both ends";
+  private isNewestNext = false;
 
-  constructor(count: number) {
+  constructor(count: number, order: Semaphore["order"] = "arrival") {
+    this.order = order;
     this.freeCount = count;
   }
 
@@ -24,7 +28,8 @@ export class Semaphore {
   }
 
   readonly release = (): void => {
-    const next = this.waiting.shift();
+    const next = this.isNewestNext ? this.waiting.pop() : this.waiting.shift();
+    this.isNewestNext = this.order === "both ends" && !this.isNewestNext;
     if (next === undefined) this.freeCount++;
     else next();
   };

@@ -8,6 +8,17 @@ import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode, errorTable } from "../base/errors.ts";
 import type { Stranger } from "./local-users.ts";
 
+/** A port's share of the node's memory for unread answers. */
+export type AnswerMemory = {
+  /** Whether the memory is full. If so, `resume` is called once it has room again. */
+  mustPause(resume: () => void): boolean;
+  /** Reserves memory for the making of a long answer, if that is possible now. */
+  tryReserve(bytes: number): boolean;
+  /** Waits for such a reservation. Resolves to false if `signal` has aborted instead. */
+  reserve(bytes: number, signal: AbortSignal): Promise<boolean>;
+  release(bytes: number): void;
+};
+
 export type HttpRequest = {
   readonly method: string;
   /** The path and query, as in the request line: `/log/tile/0/000?x=1`. */
@@ -29,6 +40,9 @@ export type HttpRequest = {
   keepAdmitted?(admit: () => unknown): void;
   /** Aborted when the client disconnects or times out. */
   readonly signal: AbortSignal;
+  /** Whether the client has closed its side, as it does at its own timeout. It may still read. */
+  isHalfClosed?(): boolean;
+  readonly memory?: AnswerMemory | undefined;
 };
 
 export type HttpAnswer = {
@@ -43,6 +57,8 @@ export type HttpAnswer = {
    * slow-client timeout, and its last piece says why it ends.
    */
   readonly stream?: AsyncIterable<Uint8Array>;
+  /** Whether `stream` ends by itself, so that a server that is closing lets it finish. */
+  readonly isFinite?: boolean;
   /** Why the caller was turned away, for the node's log. */
   readonly refusal?: string;
 };
@@ -56,7 +72,7 @@ export const NO_STORE = { "cache-control": "no-store" } as const;
 
 const JOINED_BYTES_MAX = 1_024 * 1_024;
 
-const bytesIn = (parts: readonly Uint8Array[]): number =>
+export const bytesIn = (parts: readonly Uint8Array[]): number =>
   parts.reduce((sum, { length }) => sum + length, 0);
 
 /** Builds a response body. A long one stays in parts, since copying it would cause a garbage collection pause. */

@@ -23,20 +23,33 @@ export type NbdClientHandler = {
   close(isByClient?: boolean): void;
 };
 
+/** A node's memory for the replies that its clients have yet to read. */
+type ReplyMemory = {
+  hold(client: { drain(): void; cut(): void }, bytes: number): void;
+  add(bytes: number): void;
+  mustPause(resume: () => void): boolean;
+};
+
 export class ClientSocket implements Transport {
   readonly id: string;
   served: NbdClientHandler = { push() {}, drained() {}, shutDown() {}, close() {} };
   hasEnded = false;
   isClosing = false;
+  private isClosed = false;
   private socket: Bun.Socket<unknown>;
   private readonly queue: Uint8Array[] = [];
   private queuedBytes = 0;
+  private readingBytes = 0;
+  private readonly memory: ReplyMemory | null;
+  private readonly reader = { drain: () => this.onDrain(), cut: () => this.socket.terminate() };
+  private readonly resume = (): void => void (this.isClosing || this.served.drained());
   private linger: Timer | undefined;
   /** A copy of the last bytes received, to detect whether the client ended with NBD_CMD_DISC. */
   private tail: Uint8Array = new Uint8Array(0);
 
-  constructor(socket: Bun.Socket<unknown>) {
+  constructor(socket: Bun.Socket<unknown>, memory: ReplyMemory | null = null) {
     this.socket = socket;
+    this.memory = memory;
     this.id = `${socket.remoteAddress}:${socket.remotePort}`;
   }
 
@@ -59,6 +72,17 @@ export class ClientSocket implements Transport {
     if (taken === bytes.length) return;
     this.queue.push(bytes.slice(taken));
     this.queuedBytes += bytes.length - taken;
+    this.memory?.hold(this.reader, this.queuedBytes);
+  }
+
+  mustPause(): boolean {
+    return this.memory?.mustPause(this.resume) === true;
+  }
+
+  countReading(bytes: number): void {
+    if (this.isClosed) return;
+    this.readingBytes += bytes;
+    this.memory?.add(bytes);
   }
 
   unsentBytes(): number {
@@ -109,6 +133,7 @@ export class ClientSocket implements Transport {
       }
       this.queue.shift();
     }
+    this.memory?.hold(this.reader, this.queuedBytes);
     if (!this.isClosing) this.served.drained();
     else if (this.queue.length === 0) this.socket.end();
   }
@@ -117,7 +142,11 @@ export class ClientSocket implements Transport {
   onClose(graceMs = 0): void {
     this.isClosing = true;
     clearTimeout(this.linger);
-    this.queue.length = 0;
+    this.queue.length = this.queuedBytes = 0;
+    this.memory?.hold(this.reader, 0);
+    // The reads of a closed session may never end.
+    this.countReading(-this.readingBytes);
+    this.isClosed = true;
     if (graceMs > 0 && isDisconnect(this.tail.subarray(-REQUEST_BYTES)))
       setTimeout(() => this.served.close(), graceMs).unref();
     else this.served.close();

@@ -7,10 +7,11 @@
 import { CString, FFIType, ptr } from "bun:ffi";
 import { constants, fstatSync, readdirSync, readFileSync, realpathSync } from "node:fs";
 import { fromLibc } from "../store/os/libc.ts";
+import { memoryLimit } from "./memory-limit.ts";
 
 const MIB = 1_024 * 1_024;
 
-export const RUNTIME_SETTINGS: Readonly<Record<string, string>> = {
+const FAST_SETTINGS: Readonly<Record<string, string>> = {
   // The collector otherwise sizes the heap by the machine's memory. This is a hint, not a limit.
   BUN_JSC_forceRAMSize: String(400 * MIB),
   // Buffers count as allocations, so the default of 8 MiB means a collection for every few blocks.
@@ -24,17 +25,31 @@ export const RUNTIME_SETTINGS: Readonly<Record<string, string>> = {
   MIMALLOC_PURGE_HOLES_MIN_INTERVAL: "5000",
 };
 
+/** Below this much memory, a node cannot afford the garbage that each of its threads would keep. */
+const ROOMY_BYTES = 1_024 * MIB;
+const FRUGAL_SETTINGS = {
+  BUN_JSC_forceRAMSize: String(128 * MIB),
+  BUN_JSC_largeHeapSize: String(16 * MIB),
+  MIMALLOC_PURGE_DELAY: "100",
+  MIMALLOC_PURGE_HOLES_MIN_INTERVAL: "100",
+};
+
+export const runtimeSettings = (): Readonly<Record<string, string>> => ({
+  ...FAST_SETTINGS,
+  ...(memoryLimit().bytes < ROOMY_BYTES ? FRUGAL_SETTINGS : {}),
+});
+
 /** The request of ioctl(2) that keeps a descriptor open across an exec. */
 const FIONCLEX = 0x5450;
 /** The entry of getauxval(3) with the path that started this process. */
 const AT_EXECFN = 31;
 
 /**
- * Re-executes this program if its environment lacks one of `RUNTIME_SETTINGS`. Returns if that is
+ * Re-executes this program if its environment lacks one of its settings. Returns if that is
  * unnecessary or impossible, as outside Linux. Call it before reading input or opening files.
  */
 export function restartWithSettings(): void {
-  const missing = Object.entries(RUNTIME_SETTINGS).filter(([name]) => !(name in process.env));
+  const missing = Object.entries(runtimeSettings()).filter(([name]) => !(name in process.env));
   if (missing.length === 0 || process.platform !== "linux") return;
   const { i32, u64, ptr: pointer } = FFIType;
   // `process.execve` would close inherited descriptors, such as that of `--config <(…)`.

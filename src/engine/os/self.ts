@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import { Worker } from "node:worker_threads";
-import { RUNTIME_SETTINGS } from "./runtime-settings.ts";
+import { runtimeSettings } from "./runtime-settings.ts";
 
 /** Whether this is the compiled binary, whose modules are in a virtual file system. */
 const isCompiled = (): boolean =>
@@ -48,7 +48,7 @@ const NODE_VARIABLE =
 /** The environment for the nodes of a local cluster, which take their settings from their directories. */
 export const daemonEnvironment = (): Environment =>
   Object.fromEntries(
-    Object.entries({ ...RUNTIME_SETTINGS, ...plainEnvironment() }).filter(
+    Object.entries({ ...runtimeSettings(), ...plainEnvironment() }).filter(
       ([name]) => !NODE_VARIABLE.test(name),
     ),
   );
@@ -58,7 +58,7 @@ export const daemonEnvironment = (): Environment =>
  * parent dies, also one that is stopped or in the middle of a long run.
  */
 export const mergeEnvironment = (): Environment => ({
-  ...RUNTIME_SETTINGS,
+  ...runtimeSettings(),
   ...plainEnvironment(),
   BUN_FEATURE_FLAG_NO_ORPHANS: "1",
 });

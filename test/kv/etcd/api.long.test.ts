@@ -3,10 +3,13 @@
 import { describe, expect, test } from "bun:test";
 import { joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
 import { type KvCredentials, tokenHash } from "../../../src/engine/kv/etcd/access.ts";
+import { leaseListRead } from "../../../src/engine/kv/etcd/long-answers.ts";
 import type { EncodedResponse } from "../../../src/engine/kv/etcd/pieces.ts";
 import { createToken, revokeToken, rotateToken } from "../../../src/engine/kv/etcd/token-routes.ts";
 import { ETCD_LIMITS_MAX } from "../../../src/engine/kv/settings.ts";
+import { UnreadAnswers } from "../../../src/engine/node/http/client-memory.ts";
 import { type Answer, refused } from "../../../src/engine/wire/messages.ts";
+import { eventually } from "../../cluster/eventually.ts";
 import { fill, listed, put, remove, txn } from "./bench.ts";
 import { b64, type Json, prefix, text } from "./client.ts";
 import { ADMIN, as, message, Node, READER, SHOP, secretOf, turn } from "./node.ts";
@@ -364,15 +367,16 @@ describe("a long read", () => {
   test("that keeps too much to hold is found again, and read only as its client takes it", async () => {
     const node = new Node(2);
     for (let at = 0; at < 20; at++) node.bench.run(put(`large${at}`, new Uint8Array(1_000_000)));
-    const ask = (client: AbortController, limit = 0) =>
+    const memory = new UnreadAnswers(64 * 2 ** 20);
+    const ask = ({ signal }: AbortController, limit = 0) =>
       node.api.call(
         "range",
         message("range", { ...prefix("l"), limit }),
         ADMIN,
-        client,
+        { signal, memory },
         "protobuf",
       );
-    const clients = Array.from({ length: 33 }, () => new AbortController());
+    const clients = Array.from({ length: 5 }, () => new AbortController());
     const answers = clients.map((client) => ask(client, 3) as Promise<EncodedResponse>);
     for (const { parts } of await Promise.all(answers.slice(0, -1)))
       expect(joinBytes(parts).length).toBeLessThan(2_100_000);
@@ -384,6 +388,24 @@ describe("a long read", () => {
     for (const client of clients.slice(0, -1)) client.abort();
     expect((await answers.at(-1))?.rest).not.toBeNull();
     expect((await node.call("range", prefix("l")))["kvs"]).toHaveLength(20);
+    clients.at(-1)?.abort();
+    await eventually(
+      () => memory.bytes,
+      (bytes) => bytes === 0,
+    );
+  });
+
+  test("is dropped at its turn if its client has closed its side, and is served if it need not wait", async () => {
+    const { node } = filled();
+    const client = { signal: new AbortController().signal, isHalfClosed: () => true };
+    const ask = { caller: "", header: {}, encoding: "protobuf" } as const;
+    const read = () => node.store.stream(leaseListRead, ask, client, () => {});
+    const answers = await Promise.allSettled(Array.from({ length: 6 }, read));
+    expect(answers.map(({ status }) => status)).toEqual([
+      ...Array(4).fill("fulfilled"),
+      ...Array(2).fill("rejected"),
+    ]);
+    expect((await read()).rest).toBeNull();
   });
 
   test("stops when its client leaves", async () => {

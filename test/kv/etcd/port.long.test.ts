@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { gzipSync } from "node:zlib";
-import { FRAME } from "../../../src/engine/http/http2/frames.ts";
+import { FLAG, FRAME } from "../../../src/engine/http/http2/frames.ts";
 import { type AbortableSleep, handleEtcdHttp } from "../../../src/engine/kv/etcd/json.ts";
 import { ETCD_METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { Http2Socket } from "../../../src/engine/node/http/http2-socket.ts";
@@ -20,7 +20,7 @@ import {
   request,
   setting,
 } from "../../http/http2-peer.ts";
-import { b64, Client, framed, type Json } from "./client.ts";
+import { b64, Client, framed, type Json, prefix } from "./client.ts";
 import { ADMIN, Node, SHOP, turn } from "./node.ts";
 
 const token = ADMIN.secret as string;
@@ -45,7 +45,7 @@ async function open({ limits = HTTP_LIMITS, headers = {} } = {}) {
     client[Symbol.dispose]();
     return server.close(0);
   };
-  return { node, client, sockets, port: server.port, [Symbol.asyncDispose]: close };
+  return { node, client, server, sockets, port: server.port, [Symbol.asyncDispose]: close };
 }
 
 test("a client may reset any number of streams", async () => {
@@ -293,6 +293,45 @@ test("unfinished requests keep within the budget for bodies, and give it back at
   expect(await it.client.put("k", "v".repeat(17_000))).not.toHaveProperty("code");
 });
 
+test("a closing port lets answers reach their clients, in gRPC and in JSON", async () => {
+  await using it = await open();
+  for (let at = 0; at < 6; at++) await it.client.put(`k${at}`, "x".repeat(1_000_000));
+  const url = `http://127.0.0.1:${it.port}/v3/kv/range`;
+  const json = await fetch(url, {
+    method: "POST",
+    headers: { authorization: token },
+    body: JSON.stringify(prefix("k")),
+  });
+  // This client has a wide window, and returns credit when it reads at last.
+  const socket = connect(it.port, "127.0.0.1")
+    .on("error", () => {})
+    .pause();
+  const head = request(1, {
+    ":path": "/etcdserverpb.KV/Range",
+    "content-type": "application/grpc",
+    token,
+  });
+  const ask = frame(FRAME.data, FLAG.endStream, 1, framed("range", { key: b64("k0") }));
+  socket.write(
+    Buffer.concat([GREETING, setting("windowBytes", 2 ** 24), credit(0, 2 ** 24), head, ask]),
+  );
+  const got: Buffer[] = [];
+  const input = socket[Symbol.asyncIterator]();
+  while (Buffer.concat(got).length < 1_000) got.push((await input.next()).value);
+  const closing = it.server.close(60_000);
+  expect(((await json.json()) as Json)["kvs"]).toHaveLength(6);
+  for await (const bytes of input) {
+    got.push(bytes);
+    socket.write(credit(0, bytes.length));
+    await Bun.sleep(5);
+  }
+  await closing;
+  const frames = framesIn(Buffer.concat(got));
+  expect(
+    frames.filter(({ type, flags }) => type === FRAME.headers && flags & FLAG.endStream),
+  ).toHaveLength(1);
+});
+
 test("a client that does not read is not heard until it does, and leaves no output behind", async () => {
   const node = new Node();
   const written: Buffer[] = [];
@@ -305,8 +344,7 @@ test("a client that does not read is not heard until it does, and leaves no outp
     pause: () => Object.assign(state, { isPaused: true }),
     resume: () => Object.assign(state, { isPaused: false }),
   };
-  const unread = (bytes: number) =>
-    Object.assign(state, { unreadBytes: state.unreadBytes + bytes });
+  const unread = { hold: (_, unreadBytes: number) => Object.assign(state, { unreadBytes }) };
   const socket = new Http2Socket(wire as never, { unread } as never, null);
   const pongs = () => framesIn(Buffer.concat(written)).filter(({ type }) => type === FRAME.ping);
   serveGrpc(socket, node.api);

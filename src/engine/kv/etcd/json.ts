@@ -21,6 +21,7 @@ import { ETCD_VERSIONS } from "./maintenance.ts";
 import { etcdMetrics } from "./metrics.ts";
 import { EncodedResponse } from "./pieces.ts";
 import { BY_JSON_PATH, ETCD_METHODS, type EtcdMessage } from "./proto.ts";
+import type { WaitingClient } from "./store.ts";
 
 /** The size limit of a range response to Cairn's CLI, which buffers it and retries with a smaller page. */
 const OWN_RANGE_BYTES_MAX = 64 * 1_024 * 1_024;
@@ -100,7 +101,7 @@ export async function runEtcdJsonCall(
     stranger: request.stranger,
   };
   if (name === "watch" || name === "observe") {
-    const stream = streamLines(api, name, messages, credentials, request.signal, pause);
+    const stream = streamLines(api, name, messages, credentials, request, pause);
     return { status: 200, headers: HEADERS, body: NOTHING, stream };
   }
   if (name === "keepAlive") {
@@ -116,9 +117,7 @@ export async function runEtcdJsonCall(
     const version = api.deps.store.versionOf(revision);
     if (version !== null) headers["x-cairn-version"] = String(version);
   };
-  const client = isStrict
-    ? { signal: request.signal, rangeBytesMax: OWN_RANGE_BYTES_MAX, onPerformed }
-    : request;
+  const client = isStrict ? ownClientOf(request, onPerformed) : request;
   const answer = await api.call(name, messages[0] ?? {}, credentials, client, "json");
   const { parts, rest } = method.encoded(answer, "json");
   if (rest === null) return { status: 200, headers, ...bodyOf(parts) };
@@ -127,7 +126,14 @@ export async function runEtcdJsonCall(
     headers,
     body: NOTHING,
     stream: piecesOf(joinBytes(parts), rest, request.signal),
+    isFinite: true,
   };
+}
+
+function ownClientOf(request: HttpRequest, onPerformed: (revision: number) => void): WaitingClient {
+  const { signal, memory } = request;
+  const isHalfClosed = (): boolean => request.isHalfClosed?.() === true;
+  return { signal, memory, isHalfClosed, rangeBytesMax: OWN_RANGE_BYTES_MAX, onPerformed };
 }
 
 async function* piecesOf(
@@ -169,7 +175,7 @@ async function* streamLines(
   name: "watch" | "observe",
   requests: readonly EtcdMessage[],
   credentials: KvCredentials,
-  signal: AbortSignal,
+  { signal, memory }: HttpRequest,
   pause: AbortableSleep,
 ): AsyncGenerator<Uint8Array> {
   const unsent: Uint8Array[] = [];
@@ -196,7 +202,11 @@ async function* streamLines(
     const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= CHUNK_BYTES_MAX;
     addPieces(isShort ? [joinBytes(pieces)] : pieces);
   };
-  const isFull = (): boolean => isOver || bytes > UNSENT_BYTES_MAX;
+  // The next lines are made only once the client has read these, so that the server counts them all.
+  let isWriting = false;
+  const resume = (): void => stream.resume();
+  const isFull = (): boolean =>
+    isOver || isWriting || bytes > UNSENT_BYTES_MAX || memory?.mustPause(resume) === true;
   const stream = api.stream(name, credentials, { encoding: "json", send, fail, isFull }, true);
   signal.addEventListener("abort", () => woken.abort());
   try {
@@ -205,11 +215,13 @@ async function* streamLines(
       woken = new AbortController();
       if (unsent.length === 0) await pause(ALIVE_MS, woken.signal);
       const lines = unsent.splice(0);
-      const wasFull = isFull();
+      isWriting = bytes > UNSENT_BYTES_MAX;
       bytes = 0;
-      if (wasFull) stream.resume();
       // Some clients assume that each HTTP chunk holds exactly one object.
       yield* lines.length === 0 ? [NOTHING] : lines;
+      if (!isWriting) continue;
+      isWriting = false;
+      resume();
     }
   } finally {
     stream.close();

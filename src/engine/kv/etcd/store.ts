@@ -4,9 +4,11 @@
  * iteration, and leaves large reads to a worker thread.
  */
 
-import { fromUtf8 } from "../../base/bytes.ts";
+import { freeBuffer, fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
+import { clientLeftError, inClientTurn } from "../../http/turns.ts";
+import type { HttpRequest } from "../../http/types.ts";
 import {
   type CollectedRead,
   collectRead,
@@ -46,16 +48,15 @@ const SHORT_BYTES = 1_024 * 1_024;
 const LARGE_READS_MAX = 4;
 /** The read-ahead of a large answer. The rest is read as its client takes it. */
 const AHEAD_BYTES = 1_024 * 1_024;
-/** The limit on responses that are being streamed. Each holds a snapshot open. */
-const STREAMS_MAX = 32;
+/** What a streamed response reserves for its worker thread: a group of values, and the parts made of them. */
+const STREAM_BYTES = 8 * 1_024 * 1_024;
 /** A transaction above this size is decoded and evaluated in separate event-loop iterations. */
 const LONG_COMMAND_BYTES = 256 * 1_024;
 /** The maximum number of attempts for an idempotent command. */
 const SEND_TRIES = 3;
 
 /** The client of a request. `signal` aborts when the client gives up; only long requests check it. */
-export type WaitingClient = {
-  readonly signal: AbortSignal;
+export type WaitingClient = Pick<HttpRequest, "signal" | "isHalfClosed" | "memory"> & {
   readonly rangeBytesMax?: number;
   /** Called with the revision of a put, a delete or a transaction, once that has been performed. */
   onPerformed?(revision: number): void;
@@ -89,7 +90,7 @@ function unlessFault(error: unknown): null {
 }
 
 function mustBeWanted(client: WaitingClient): void {
-  if (client.signal.aborted) throw new EngineError("TIMEOUT", "the client has left");
+  if (client.signal.aborted) throw clientLeftError();
 }
 
 async function beginningOf(
@@ -110,8 +111,7 @@ export class RevisionStore {
   readonly deps: StoreDeps;
   /** The last put through this node's etcd API was refused for lack of space. */
   wasOutOfSpace = false;
-  private readonly largeReads = new Semaphore(LARGE_READS_MAX);
-  private readonly streams = new Semaphore(STREAMS_MAX);
+  private readonly largeReads = new Semaphore(LARGE_READS_MAX, "both ends");
   private meter = new WorkBudget(ROWS_PER_TICK, TURN_BYTES);
   private refill: Promise<void> | null = null;
   private upgrading: Promise<void> | null = null;
@@ -323,18 +323,15 @@ export class RevisionStore {
   }
 
   /** Reads the newest state on a worker thread and buffers the result. Stops if `client` disconnects. */
-  async readBuffered<Ask, Result>(
+  readBuffered<Ask, Result>(
     read: LargeRead<Ask, Result>,
     ask: Ask,
     client: WaitingClient,
   ): Promise<CollectedRead<Result>> {
-    await this.largeReads.take();
-    try {
+    return inClientTurn(this.largeReads, client, () => {
       mustBeWanted(client);
-      return await collectRead(this.deps.large(read, ask), () => mustBeWanted(client));
-    } finally {
-      this.largeReads.release();
-    }
+      return collectRead(this.deps.large(read, ask), () => mustBeWanted(client));
+    });
   }
 
   /** Streams a read of any size from a worker thread. `onEnd` gets the read's result, and may throw. */
@@ -344,8 +341,13 @@ export class RevisionStore {
     client: WaitingClient,
     onEnd: (result: Result) => void,
   ): Promise<EncodedResponse> {
-    const { streams, largeReads, deps } = this;
-    let hasSlot = false;
+    const { largeReads, deps } = this;
+    const { memory } = client;
+    let isReserved = false;
+    const release = (): void => {
+      if (isReserved) memory?.release(STREAM_BYTES);
+      isReserved = false;
+    };
     async function* partsOf(): AsyncGenerator<Uint8Array> {
       const end = (): void => void rest.return(undefined);
       // The client may disconnect before the rest of the response is consumed.
@@ -360,22 +362,26 @@ export class RevisionStore {
         }
       } finally {
         client.signal.removeEventListener("abort", end);
-        if (hasSlot) streams.release();
-        hasSlot = false;
+        release();
       }
     }
     let rest = partsOf();
     for (; ; rest = partsOf()) {
-      await largeReads.take();
-      const { parts, isWhole } = await beginningOf(rest).finally(largeReads.release);
+      // A read that has waited for its memory does not wait for a turn again.
+      const { parts, isWhole } = await (isReserved
+        ? beginningOf(rest)
+        : inClientTurn(largeReads, client, () => beginningOf(rest)));
       mustBeWanted(client);
       if (isWhole) return new EncodedResponse(parts);
-      hasSlot ||= streams.tryTake();
-      if (hasSlot) return new EncodedResponse(parts, rest);
-      // The read releases its snapshot while it waits for a slot, and then begins again.
+      isReserved ||= memory?.tryReserve(STREAM_BYTES) === true;
+      if (isReserved || memory === undefined) return new EncodedResponse(parts, rest);
+      // The read releases its snapshot and its parts while it waits for memory, and then begins again.
+      for (const part of parts.splice(0)) freeBuffer(part);
       await rest.return(undefined);
-      await streams.take();
-      hasSlot = true;
+      isReserved = await memory.reserve(STREAM_BYTES, client.signal);
+      if (isReserved && client.isHalfClosed?.() !== true) continue;
+      release();
+      throw clientLeftError();
     }
   }
 

@@ -14,6 +14,8 @@ import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../..
 import type { Stranger } from "../../http/local-users.ts";
 import { bodyBytesOf, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import { atTickEnd } from "../../os/tick.ts";
+import { limitUnsentBytes } from "../../os/unsent-limit.ts";
+import type { UnreadAnswers } from "./client-memory.ts";
 import { type ExchangeHost, HttpExchange } from "./exchange.ts";
 
 /** What a connection needs of its server. */
@@ -25,10 +27,7 @@ export type ConnectionHost = ExchangeHost & {
   refused(client: string, operation: string, reason: string, secret: string | null): void;
   began(): void;
   ended(): void;
-  /** Adjusts the count of bytes that clients have yet to read. */
-  unread(bytes: number): void;
-  /** Makes room for this many bytes of a stream by closing streams that are not being read. */
-  makeRoom(bytes: number): void;
+  readonly unread: UnreadAnswers;
   /** Throws LOG_BUSY if a large response would exceed `share` times the limit on unread bytes. */
   mustHaveRoom(bytes: number, share: number): void;
 };
@@ -63,8 +62,6 @@ const LAST_CHUNK = Buffer.from("0\r\n\r\n");
 export class HttpConnection {
   /** When the connection times out, on the monotonic clock. The owner checks it. */
   private deadlineMs = 0;
-  /** When the client last read something or was given a piece of a stream. */
-  tookMs = 0;
   /** The common name in the client's TLS certificate. Only the etcd port sets it, for authentication. */
   certificateName: string | null = null;
   stranger: Stranger | null = "unknown";
@@ -85,6 +82,7 @@ export class HttpConnection {
   /** Header fields of the previous request. */
   private fields: HttpFields | null = null;
   private outbox: Uint8Array[] = [];
+  private outboxBytes = 0;
   private whenTaken: (() => void) | null = null;
   /** The upstream socket, which receives all input while a request is relayed. */
   private far: Duplex | null = null;
@@ -125,11 +123,8 @@ export class HttpConnection {
     while (this.outbox.length > 0) {
       const [first] = this.outbox as [Uint8Array];
       const taken = this.offer(first);
-      this.host.unread(-taken);
-      if (taken > 0) {
-        this.tookMs = performance.now();
-        if (this.exchange?.isReading !== true) this.expect(this.host.limits.answerMs);
-      }
+      this.countUnread(-taken);
+      if (taken > 0 && this.exchange?.isReading !== true) this.expect(this.host.limits.answerMs);
       this.outbox[0] = first.subarray(taken);
       if (taken < first.length) return;
       this.outbox.shift();
@@ -152,7 +147,7 @@ export class HttpConnection {
   /** Releases the connection's buffers and its request, after the socket was closed or abandoned. */
   over(): void {
     this.phase = "over";
-    for (const { length } of this.outbox) this.host.unread(-length);
+    this.countUnread(-this.outboxBytes);
     this.outbox = [];
     this.inbox = NOTHING;
     this.whenTaken?.();
@@ -186,6 +181,16 @@ export class HttpConnection {
   stop(): void {
     if (this.phase === "awaitsClose") this.hangUp();
     this.exchange?.stopStream();
+    if (this.outbox.length === 0) return;
+    // What the kernel takes, it delivers even after the process has ended.
+    limitUnsentBytes(this.socket, 0);
+    this.drain();
+  }
+
+  /** Closes the connection of a closing server. The kernel still delivers the last response. */
+  windUp(): void {
+    if (this.exchange === null) this.hangUp();
+    else this.cut();
   }
 
   // ---------------------------------------------------------------- requests
@@ -282,6 +287,7 @@ export class HttpConnection {
     const isChunked = exchange.head.fields.minor === 1;
     exchange.isLast ||= !isChunked;
     exchange.isStream = true;
+    exchange.isFinite = answer.isFinite === true;
     if (this.host.isClosing) exchange.stopStream();
     // This header keeps nginx from buffering the streamed response.
     const head = { ...answer, headers: { ...answer.headers, "x-accel-buffering": "no" } };
@@ -341,8 +347,7 @@ export class HttpConnection {
 
   /** Writes one piece of a streamed response. A large piece, which other streams may share, is not copied. */
   private writePiece(bytes: Uint8Array, isChunked: boolean): void {
-    this.host.makeRoom(bytes.length);
-    this.tookMs = performance.now();
+    this.host.unread.makeRoom(bytes.length);
     const parts = isChunked
       ? [Buffer.from(`${bytes.length.toString(16)}\r\n`), bytes, LINE_END]
       : [bytes];
@@ -350,9 +355,9 @@ export class HttpConnection {
       this.write(part);
   }
 
-  /** Part of a stream is waiting for the client to read it. */
+  /** Part of an endless stream is waiting for the client to read it. */
   get isUnreadStream(): boolean {
-    return this.exchange?.isStream === true && this.outbox.length > 0;
+    return this.exchange?.isStream === true && !this.exchange.isFinite && this.outbox.length > 0;
   }
 
   private answered(): void {
@@ -422,7 +427,12 @@ export class HttpConnection {
     const taken = this.outbox.length > 0 ? 0 : this.offer(bytes);
     if (taken === bytes.length) return;
     this.outbox.push(bytes.subarray(taken));
-    this.host.unread(bytes.length - taken);
+    this.countUnread(bytes.length - taken);
+  }
+
+  private countUnread(bytes: number): void {
+    this.outboxBytes += bytes;
+    this.host.unread.hold(this, this.outboxBytes);
   }
 
   /** Returns how many bytes the socket took. The socket itself returns -1 if it is closed. */

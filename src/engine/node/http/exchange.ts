@@ -8,7 +8,7 @@ import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { BodyReader } from "../../http/body.ts";
 import type { HttpHead } from "../../http/head.ts";
 import type { Stranger } from "../../http/local-users.ts";
-import type { HttpRequest } from "../../http/types.ts";
+import type { AnswerMemory, HttpRequest } from "../../http/types.ts";
 
 export type ConnectionLimits = {
   /** The timeout for a request's headers, counted from the connect or from the end of the last response. */
@@ -21,6 +21,7 @@ export type ConnectionLimits = {
 
 export type ExchangeHost = {
   readonly limits: ConnectionLimits;
+  readonly unread: AnswerMemory;
   /** Reserves memory for a body from the shared budget. Throws if it is exhausted. */
   reserve(bytes: number): void;
   release(bytes: number): void;
@@ -47,6 +48,8 @@ export class HttpExchange implements HttpRequest {
   readonly head: HttpHead;
   isLast: boolean;
   isStream = false;
+  /** Whether the response is a stream that ends by itself. */
+  isFinite = false;
   private readonly connection: Carrier;
   private readonly host: ExchangeHost;
   private reading: {
@@ -74,6 +77,14 @@ export class HttpExchange implements HttpRequest {
 
   get stranger(): Stranger | null {
     return this.connection.stranger;
+  }
+
+  get memory(): AnswerMemory {
+    return this.host.unread;
+  }
+
+  isHalfClosed(): boolean {
+    return this.connection.isHalfClosed;
   }
 
   get method(): string {
@@ -174,7 +185,7 @@ export class HttpExchange implements HttpRequest {
   }
 
   stopStream(): void {
-    if (this.isStream) this.gone?.abort();
+    if (this.isStream && !this.isFinite) this.gone?.abort();
   }
 
   /** Releases the request's memory and aborts its signal, after the response or a disconnect. */

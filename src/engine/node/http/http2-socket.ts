@@ -9,8 +9,8 @@ import type { Stranger } from "../../http/local-users.ts";
 import { atTickEnd } from "../../os/tick.ts";
 import type { ClientSocket, ConnectionHost } from "./connection.ts";
 
-/** A client that has read nothing for this long may lose its connection when memory is short. */
-const STALLED_MS = 2_000;
+/** Small responses count as one large one of up to this size, once they pile up on a connection. */
+const OWN_BYTES_MAX = 1_024 * 1_024;
 /** The idle time before an HTTP/2 ping. It is long, as a paused client cannot reply and TCP detects dead machines. */
 const PING_MS = 2 * 3_600_000;
 
@@ -22,9 +22,7 @@ export class Http2Socket {
   readonly host: ConnectionHost;
   readonly certificateName: string | null;
   stranger: Stranger | null = "unknown";
-  /** When the client last read something, or had nothing to read. */
-  tookMs = performance.now();
-  private heardMs = this.tookMs;
+  private heardMs = performance.now();
   private readonly socket: ClientSocket;
   private session: Http2Session | null = null;
   /** The input that came before `serve`. */
@@ -36,6 +34,8 @@ export class Http2Socket {
   private isPinged = false;
   private isFlushDue = false;
   private isOver = false;
+  /** Whether the server is closing, and this side closes once all output is written. */
+  private isWindingUp = false;
 
   constructor(socket: ClientSocket, host: ConnectionHost, certificateName: string | null) {
     this.socket = socket;
@@ -67,12 +67,14 @@ export class Http2Socket {
     this.sent(taken);
     this.writing = taken < writing.length ? writing.subarray(taken) : null;
     if (this.writing !== null) return;
+    if (this.isWindingUp) return void this.windUp();
     this.read();
     this.wake();
   }
 
   peerEnded(): void {
-    this.end();
+    if (this.isWindingUp && this.isOver) this.socket.end();
+    else this.end();
   }
 
   over(): void {
@@ -104,8 +106,18 @@ export class Http2Socket {
     this.flush();
   }
 
-  get isUnreadStream(): boolean {
-    return !this.isOver && this.unsentBytes > 0 && performance.now() - this.tookMs > STALLED_MS;
+  /**
+   * Closes this side, and discards input until the client closes too. A client returns credit as it
+   * reads, at which a closed socket would be reset, and lose what the kernel has yet to deliver.
+   */
+  windUp(): void {
+    if (this.isOver) return;
+    this.isWindingUp = true;
+    this.flush();
+    if (this.writing !== null) return;
+    this.over();
+    this.socket.shutdown();
+    this.socket.resume();
   }
 
   // ---------------------------------------------------------------- for the protocol's server
@@ -123,24 +135,21 @@ export class Http2Socket {
     this.isFlushDue = true;
   };
 
-  /** Frees output memory by closing stalled connections, possibly this one. May throw LOG_BUSY if `mayRefuse`. */
-  mustHaveRoom(bytes: number, mayRefuse: boolean): void {
-    this.host.makeRoom(bytes);
-    if (mayRefuse) this.host.mustHaveRoom(bytes, 1);
+  /** Throws LOG_BUSY if the budget has no room for a response, on top of what this client has yet to read. */
+  mustHaveRoom(bytes: number): void {
+    this.host.mustHaveRoom(Math.max(bytes, Math.min(this.unsentBytes, OWN_BYTES_MAX)), 1);
   }
 
   /** Counts a queued response against the server's output budget, until `sent` releases it. */
   queued(bytes: number): void {
-    if (this.unsentBytes === 0) this.tookMs = performance.now();
     this.unsentBytes += bytes;
-    this.host.unread(bytes);
+    this.host.unread.hold(this, this.unsentBytes);
   }
 
   sent(bytes: number): void {
     if (bytes === 0) return;
     this.unsentBytes -= bytes;
-    if (this.unsentBytes > 0) this.tookMs = performance.now();
-    this.host.unread(-bytes);
+    this.host.unread.hold(this, this.unsentBytes);
   }
 
   // ---------------------------------------------------------------- the socket

@@ -1,7 +1,7 @@
 /**
  * An HTTP/1.1 server that a hostile client cannot tie up. It passes targets on raw, and has its own
  * deadlines for headers, bodies and slow readers (the platform's reset on every byte), per-client
- * and total limits, and a memory budget for all bodies. An oversized body is rejected by its
+ * and total limits, and a share of the node's memory. An oversized body is rejected by its
  * declared length before it is read, also with `Expect: 100-continue`. It uses plain sockets: a
  * store read costs 56 µs of CPU here and 108 µs over `node:http`. Routing is up to `handle`.
  */
@@ -24,8 +24,17 @@ import { endRest, repeatEvery } from "../../os/beat.ts";
 import { type ConnectionSlots, UNLIMITED_SLOTS } from "../../os/descriptors.ts";
 import { type Endpoint, listenError } from "../../os/endpoint.ts";
 import type { AcceptedSocket } from "../../os/socket-user.ts";
+import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import { NBD_KNOCK } from "../../volume/nbd/protocol.ts";
 import { type Certificate, certificateNameOf, withHttp2 } from "./certificate.ts";
+import {
+  BODY_BYTES_MAX,
+  MemoryShare,
+  OVERDRAWN_SHARE,
+  SMALL_ANSWER_BYTES,
+  UNREAD_BYTES_MAX,
+  UnreadAnswers,
+} from "./client-memory.ts";
 import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
 import { Http2Socket, isHttp2 } from "./http2-socket.ts";
@@ -34,11 +43,9 @@ import { startTls } from "./tls-sessions.ts";
 export type HttpLimits = ConnectionLimits & {
   readonly connectionsMax: number;
   readonly connectionsPerClientMax: number;
-  /** Limit for all bodies being read or handled at once. */
+  /** The node's limit for all bodies that are being read or handled. */
   readonly bodyBytesMax: number;
-  /**
-   * Limit for all output that clients have yet to read. Above it, only small responses are sent.
-   */
+  /** The node's limit for all output that clients have yet to read. Above it, only small responses are sent. */
   readonly unreadBytesMax: number;
 };
 
@@ -48,15 +55,9 @@ export const HTTP_LIMITS: HttpLimits = {
   answerMs: 60_000, // above the longest `timeoutMs` of a waiting request, 30 s
   connectionsMax: 1_024,
   connectionsPerClientMax: 512, // every local client has the same address
-  bodyBytesMax: 64 * 1_024 * 1_024,
-  unreadBytesMax: 64 * 1_024 * 1_024,
+  bodyBytesMax: BODY_BYTES_MAX,
+  unreadBytesMax: UNREAD_BYTES_MAX,
 };
-
-/** A response up to this size is sent however much output is pending. */
-const SMALL_BYTES = 64 * 1_024;
-
-/** Responses to writes may exceed the output limit by this factor: the data is stored, so an error would mislead. */
-const DONE_SHARE = 4;
 
 /** The TCP keepalive delay on a port with HTTP/2, whose clients may be idle for hours. */
 const KEEPALIVE_MS = 120_000;
@@ -66,7 +67,7 @@ const CHECKS_PER_DEADLINE = 10;
 
 export type HttpServer = {
   readonly port: number;
-  /** Stops accepting connections, gives open requests `graceMs` to finish, then closes them. */
+  /** Stops accepting connections, gives open requests `graceMs` to finish and reach their clients, then closes them. */
   close(graceMs: number): Promise<void>;
 };
 
@@ -125,6 +126,7 @@ type Client = Bun.Socket<Admitted>;
 class HttpService implements HttpServer, ConnectionHost {
   readonly port: number;
   readonly limits: HttpLimits;
+  readonly unread: UnreadAnswers;
   isClosing = false;
   private readonly handle: HttpHandler;
   private readonly entrance: AcceptPolicy;
@@ -132,10 +134,10 @@ class HttpService implements HttpServer, ConnectionHost {
   private readonly connections = new Set<Connection>();
   private readonly perClient = new Map<string, number>();
   private readonly endChecks: () => void;
-  private bodyBytes = 0;
-  private unreadBytes = 0;
+  private readonly bodies: MemoryShare;
   private openCount = 0;
-  private whenIdle: (() => void) | null = null;
+  /** Called, while the server closes, when a request or a connection ends. */
+  private whenEnded: (() => void) | null = null;
   private readonly handlers: Bun.SocketHandler<Admitted> = {
     data: (socket, bytes) => {
       if (this.leavesForNbd(socket, bytes)) return;
@@ -167,6 +169,8 @@ class HttpService implements HttpServer, ConnectionHost {
     this.handle = handle;
     this.entrance = entrance;
     this.limits = limits;
+    this.bodies = new MemoryShare("bodies", limits.bodyBytesMax);
+    this.unread = new UnreadAnswers(limits.unreadBytesMax);
     this.listener = this.listen(host, port);
     this.port = this.listener.port;
     const { headersMs, bodyMs, answerMs } = limits;
@@ -178,16 +182,21 @@ class HttpService implements HttpServer, ConnectionHost {
     this.isClosing = true;
     this.listener.stop();
     for (const connection of this.connections) connection.stop();
-    if (this.openCount > 0) {
-      const idle = new Promise<void>((resolve) => {
-        this.whenIdle = resolve;
-      });
-      const timer = setTimeout(() => this.whenIdle?.(), graceMs);
-      await idle;
-      clearTimeout(timer);
-    }
+    const { promise: late, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, graceMs);
+    await Promise.race([late, this.until(() => this.openCount === 0)]);
+    for (const connection of this.connections) connection.windUp();
+    await Promise.race([late, this.until(() => this.connections.size === 0)]);
+    clearTimeout(timer);
     this.endChecks();
     for (const connection of this.connections) connection.cut();
+  }
+
+  private until(isDone: () => boolean): Promise<void> {
+    return new Promise((resolve) => {
+      this.whenEnded = () => void (isDone() && resolve());
+      this.whenEnded();
+    });
   }
 
   // ---------------------------------------------------------------- what connections ask
@@ -197,8 +206,9 @@ class HttpService implements HttpServer, ConnectionHost {
     try {
       const answer = await this.handle(request);
       const bytes = bodyBytesOf(answer);
-      this.makeRoom(bytes);
-      this.mustHaveRoom(bytes, request.method === "GET" ? 1 : DONE_SHARE);
+      this.unread.makeRoom(bytes);
+      // The data of a write is stored by now, so an error would mislead.
+      this.mustHaveRoom(bytes, request.method === "GET" ? 1 : OVERDRAWN_SHARE);
       return answer;
     } catch (error) {
       if (error instanceof BrokenInvariant) throw error; // unhandled on purpose: the process ends
@@ -220,50 +230,30 @@ class HttpService implements HttpServer, ConnectionHost {
   }
 
   ended(): void {
-    if (--this.openCount === 0) this.whenIdle?.();
+    this.openCount--;
+    this.whenEnded?.();
   }
 
   reserve(bytes: number): void {
-    if (this.bodyBytes + bytes > this.limits.bodyBytesMax)
+    const { bodies } = this;
+    if (!bodies.hasRoom(bytes))
       throw new EngineError(
         "LOG_BUSY",
-        `request bodies already take ${this.bodyBytes} bytes of memory (limit ${this.limits.bodyBytesMax})`,
+        `request bodies already take ${bodies.nodeBytes} bytes of memory (limit ${bodies.bytesMax})`,
       );
-    this.bodyBytes += bytes;
+    bodies.add(bytes);
   }
 
   release(bytes: number): void {
-    this.bodyBytes -= bytes;
+    this.bodies.add(-bytes);
   }
 
-  unread(bytes: number): void {
-    this.unreadBytes += bytes;
-  }
-
-  /**
-   * Frees output memory by closing the streamed responses whose clients have not read for longest.
-   * Those clients can request the stream again.
-   */
-  makeRoom(bytes: number): void {
-    if (bytes <= SMALL_BYTES) return;
-    while (this.unreadBytes + bytes > this.limits.unreadBytesMax) {
-      let slowest: Connection | null = null;
-      for (const each of this.connections)
-        if (each.isUnreadStream && each.tookMs < (slowest?.tookMs ?? Number.POSITIVE_INFINITY))
-          slowest = each;
-      if (slowest === null) return;
-      slowest.cut();
-    }
-  }
-
-  /** Throws LOG_BUSY if a large response would exceed the output limit, unless no other output is pending. */
   mustHaveRoom(bytes: number, share: number): void {
-    if (bytes <= SMALL_BYTES) return;
-    const unreadBytesMax = this.limits.unreadBytesMax * share;
-    if (this.unreadBytes > 0 && this.unreadBytes + bytes > unreadBytesMax)
+    const { unread } = this;
+    if (bytes > SMALL_ANSWER_BYTES && !unread.hasRoom(bytes, share))
       throw new EngineError(
         "LOG_BUSY",
-        `${this.unreadBytes} bytes of responses are waiting for slow clients, and this one adds ${bytes} (limit ${unreadBytesMax})`,
+        `${unread.nodeBytes} bytes of responses are waiting for slow clients, and this one adds ${bytes} (limit ${share * unread.bytesMax})`,
       );
   }
 
@@ -299,6 +289,7 @@ class HttpService implements HttpServer, ConnectionHost {
       return;
     }
     socket.setNoDelay(true);
+    limitUnsentBytes(socket);
     this.perClient.set(client, count + 1);
     socket.data = null;
     const certificate = this.entrance.certificate();
@@ -358,6 +349,7 @@ class HttpService implements HttpServer, ConnectionHost {
     if (this.connections.delete(data.connection)) this.entrance.slots.giveBack();
     data.connection.over();
     this.uncount(data);
+    this.whenEnded?.();
   }
 
   /** A client that closed its side may have given up: its connection is still answered, but no longer counts against its limit. */

@@ -7,6 +7,7 @@ import { encodeHeaders } from "../../http/http2/hpack.ts";
 import type { Http2Headers } from "../../http/http2/request.ts";
 import { Http2Session } from "../../http/http2/session.ts";
 import type { Http2Stream, StreamListener } from "../../http/http2/stream.ts";
+import { type AnswerMemory, bytesIn } from "../../http/types.ts";
 import { RENEWALS_MAX } from "../../kv/commands.ts";
 import type { KvCredentials } from "../../kv/etcd/access.ts";
 import { type EtcdApi, isStream } from "../../kv/etcd/api.ts";
@@ -22,7 +23,7 @@ const CALLS_MAX = 32_768;
 const UNSENT_BYTES_MAX = 64 * 1_024;
 const LARGE_REQUEST_BYTES = 512 * 1_024;
 /** The most bytes of a long gRPC response that are buffered ahead of the client. */
-const AHEAD_BYTES = 2 * 1_024 * 1_024;
+const AHEAD_BYTES = 1_024 * 1_024;
 const HEAD = { ":status": "200", "content-type": "application/grpc" };
 const HEAD_BLOCK = encodeHeaders(HEAD);
 const OK_BLOCK = encodeHeaders({ "grpc-status": "0" });
@@ -92,12 +93,13 @@ class Call implements StreamListener {
     const { certificateName, stranger } = this.socket;
     this.credentials = { secret, certificateName, stranger };
     if (isStream(name)) {
+      const resume = (): void => void (this.isOver || this.opened?.resume());
       const outlet = {
         encoding: "protobuf" as const,
         send: (response: object) =>
           this.send(ETCD_METHODS[name].encoded(response, "protobuf").parts),
         fail: (error: EtcdError) => this.fail(error),
-        isFull: () => this.isFull,
+        isFull: () => this.isFull || this.memory.mustPause(resume),
       };
       this.opened = this.api.stream(name, this.credentials, outlet, needsLeader);
     } else this.expectMore();
@@ -148,6 +150,10 @@ class Call implements StreamListener {
     this.left ??= new AbortController();
     if (this.isOver) this.left.abort();
     return this.left.signal;
+  }
+
+  get memory(): AnswerMemory {
+    return this.socket.host.unread;
   }
 
   private get isOver(): boolean {
@@ -221,6 +227,8 @@ class Call implements StreamListener {
           "protobuf",
         );
         const { parts, rest } = ETCD_METHODS[name].encoded(response, "protobuf");
+        // A long response has reserved its memory, and a write has been performed.
+        if (name === "range" && rest === null) socket.mustHaveRoom(bytesIn(parts));
         this.send(parts);
         if (rest !== null) await this.sendRest(rest);
         this.succeed();
@@ -252,9 +260,7 @@ class Call implements StreamListener {
 
   private send(parts: readonly Uint8Array[]): void {
     if (this.isOver) return;
-    const bytes = parts.reduce((sum, { length }) => sum + length, 0);
-    this.socket.mustHaveRoom(bytes, this.name === "range" && !this.hasHead);
-    if (this.isOver) return;
+    const bytes = bytesIn(parts);
     this.respond();
     for (const part of parts) this.stream.send(part);
     this.unsentBytes += bytes;

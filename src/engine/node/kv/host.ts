@@ -41,8 +41,6 @@ const LIMITS = {
   // API.
   connectionsMax: 4_096,
   connectionsPerClientMax: 2_048,
-  // Leaves room for a few answers of the largest size.
-  unreadBytesMax: 256 * 1_024 * 1_024,
 };
 
 export type EtcdParts = {

@@ -14,6 +14,7 @@ import { startThread } from "../../os/self.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";
 import type { AssignedDisk } from "../host/lane-disks.ts";
+import { clientMemoryTotals } from "../http/client-memory.ts";
 import type { ClientTrust } from "../http/tls-sessions.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { floorOf } from "../link/member-links.ts";
@@ -40,7 +41,7 @@ export class Lane {
     };
     const name = `${start.duty} lane ${start.number}`;
     this.number = start.number;
-    this.worker = startThread("lane/thread", name, start);
+    this.worker = startThread("lane/thread", name, { ...start, memory: clientMemoryTotals() });
     this.worker.on("error", (error) => {
       const { code, detail } = describeFailure(error);
       fail(new EngineError(code, detail));

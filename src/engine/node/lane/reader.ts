@@ -25,6 +25,9 @@ const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
 /** How long a worker runs a large read before it replies. A round trip between threads costs a twentieth of that. */
 const TIME_SLICE_MS = 6;
 
+/** A step also ends at this many bytes, which the main thread holds until its client has read them. */
+const STEP_BYTES = 1_024 * 1_024;
+
 export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): void {
   const known = new Map<string, LargeRead<never, unknown>>();
   const open = new Map<
@@ -42,6 +45,7 @@ export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): v
       invariant(steps !== undefined, "a read goes on only while it is open");
       const parts: Uint8Array[] = [];
       const untilMs = performance.now() + turnMs;
+      let bytes = 0;
       do {
         const { done, value } = steps.next();
         if (value instanceof Uint8Array) markTransferable(value);
@@ -50,7 +54,8 @@ export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): v
           return { parts, end: { result: value } };
         }
         if (value !== undefined) parts.push(value);
-      } while (performance.now() < untilMs);
+        bytes += value?.length ?? 0;
+      } while (bytes < STEP_BYTES && performance.now() < untilMs);
       return { parts, end: null };
     } catch (error) {
       drop(id);

@@ -11,6 +11,7 @@ import { attempt } from "../../operations/tasks.ts";
 import { refused } from "../../wire/messages.ts";
 import type { LaneHostOptions } from "../host/host.ts";
 import { LaneDisks } from "../host/lane-disks.ts";
+import { joinClientMemory } from "../http/client-memory.ts";
 import { logRefusedCertificates, trustClients } from "../http/tls-sessions.ts";
 import { Connections } from "../link/listener.ts";
 import { allowedPeersOf, floorOf, identityOf } from "../link/member-links.ts";
@@ -18,7 +19,8 @@ import { IDLE_CHECK_MS, idleHeapShrinker, REAL_IDLE_DEPS } from "./idle.ts";
 import type { LaneCalls, LaneConfig, LaneStart, MainThreadCalls } from "./protocol.ts";
 import { ThreadChannel } from "./thread-channel.ts";
 
-const start = workerData as LaneStart;
+const start = workerData as LaneStart & { readonly memory: BigInt64Array };
+joinClientMemory(start.memory);
 const config = { ...start.config };
 // Each worker loads only its own code. Messages wait in the port until `ThreadChannel` listens.
 const ofVolumes = start.duty === "volumes" ? await import("../volume/lane.ts") : null;

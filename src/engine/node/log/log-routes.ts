@@ -10,7 +10,9 @@ import type { DaemonAnswer } from "../../assembly/assemble.ts";
 import { FREED_BYTES_MIN, freeBuffer, fromUtf8, joinBytes, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
+import { Semaphore } from "../../base/semaphore.ts";
 import { mustBeKnown } from "../../http/local-users.ts";
+import { inClientTurn } from "../../http/turns.ts";
 import {
   bodyOf,
   failureAnswer,
@@ -76,6 +78,9 @@ export function answerLog(port: LogPort): HttpHandler {
   };
 }
 
+/** The limit on entry bundles that are read at once. Each takes up to 16 MiB before it can be counted. */
+const bundleReads = new Semaphore(2, "both ends");
+
 /** Serves a log read with CORS open to any origin. Errors get the header too, since a missing tile is normal. */
 async function publicRead(port: LogPort, request: HttpRequest, path: string): Promise<HttpAnswer> {
   let answer: HttpAnswer;
@@ -100,9 +105,10 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
   const answer = guarded(port, () =>
     handleLogRead(request, path, () => port.disk.snapshot(), port.node.merge),
   );
-  return "status" in answer
-    ? answer
-    : runYielding({ next: () => guarded(port, () => answer.next()) });
+  if ("status" in answer) return answer;
+  const run = (): Promise<HttpAnswer> =>
+    runYielding({ next: () => guarded(port, () => answer.next()) });
+  return path.startsWith("tile/entries/") ? inClientTurn(bundleReads, request, run) : run();
 }
 
 /** Runs `steps` and yields to the event loop between batches. Each step reports its cost in entries. */

@@ -13,6 +13,7 @@ import { invariant } from "../../base/invariant.ts";
 import { type HeadRules, parseHead } from "../../http/head.ts";
 import type { ResponseHead } from "../../s3/api/data/plans.ts";
 import { slowDown } from "../../s3/api/errors.ts";
+import { SMALL_ANSWER_BYTES, type UnreadAnswers } from "../http/client-memory.ts";
 import { type ClientSocket, httpDate, joinHeadAndBody } from "../http/connection.ts";
 import { type Backlog, backlogFullResponse } from "./backlog.ts";
 import {
@@ -66,6 +67,7 @@ export type S3Handler = {
 export type ConnectionOptions = ClientPeer & {
   readonly socket: ClientSocket;
   readonly backlog: Backlog;
+  readonly unread: UnreadAnswers;
   readonly handler: S3Handler;
   readonly limits: S3Limits;
   /** Hands the socket to another thread, which must process `unread` first. */
@@ -107,6 +109,8 @@ export class S3Connection implements ExchangeConnection {
   /** The current request's bytes in the node's backlog, or null if it is not counted there. */
   private backlogBytes: number | null = null;
   private unsent: Uint8Array = NOTHING;
+  /** Whether a download is being sent, whose blocks count towards the memory for transfers instead. */
+  private isDownloading = false;
   private whenTaken: (() => void) | null = null;
   private isPaused = false;
   private isClosing = false;
@@ -141,6 +145,7 @@ export class S3Connection implements ExchangeConnection {
   drain(): void {
     const taken = Math.max(0, this.options.socket.write(this.unsent));
     this.unsent = taken === this.unsent.length ? NOTHING : this.unsent.subarray(taken);
+    if (!this.isDownloading) this.options.unread.hold(this, this.unsent.length);
     if (taken > 0 && this.whenTaken !== null) this.expect(this.options.limits.stallMs);
     if (this.unsent.length === 0) this.wakeWriter();
   }
@@ -151,6 +156,7 @@ export class S3Connection implements ExchangeConnection {
     this.phase = "over";
     this.inbox = NOTHING;
     this.unsent = NOTHING;
+    this.options.unread.hold(this, 0);
     this.wakeWriter();
     this.exchange?.leave();
   }
@@ -292,6 +298,7 @@ export class S3Connection implements ExchangeConnection {
     }
     if (response === null) return exchange.isAnswerBegun ? this.cut() : this.leave();
     this.received = null;
+    if (!this.hasRoomFor(exchange, response)) response = backlogFullResponse();
     const isLast = exchange.isLast || this.isClosing;
     exchange.discard();
     try {
@@ -300,6 +307,7 @@ export class S3Connection implements ExchangeConnection {
       else if (exchange.takesChunks) await this.send(Buffer.concat([chunkOf(body), chunkOf("")]));
       else await this.send(Buffer.from(body));
     } finally {
+      this.isDownloading = false;
       response.rest?.close();
     }
     if (this.phase !== "open") return;
@@ -311,6 +319,12 @@ export class S3Connection implements ExchangeConnection {
     else if (exchange.isWhole) this.finish();
     else this.expect(lingerMs);
     this.regulate();
+  }
+
+  /** Whether the node's memory has room for a response. Only a large one to a GET, such as a listing, can be refused. */
+  private hasRoomFor(exchange: Exchange, { body = "", rest }: ClientResponse): boolean {
+    if (exchange.method !== "GET" || exchange.isAnswerBegun || rest !== undefined) return true;
+    return body.length <= SMALL_ANSWER_BYTES || this.options.unread.hasRoom(body.length);
   }
 
   /** Counts the memory that a request's body takes before its turn. Returns false if the backlog is full. */
@@ -344,6 +358,7 @@ export class S3Connection implements ExchangeConnection {
     const head = joinHeadAndBody(headText(status, headers, isLast), isJoined ? sent : NOTHING);
     await this.send(head, rest, 0);
     if (!isJoined) await this.send(sent);
+    this.isDownloading = rest !== undefined;
     while (rest !== undefined && this.phase === "open") {
       const piece = await rest.next();
       if (piece === null) return;

@@ -124,7 +124,7 @@ export class S3Lane {
       },
       closeChunks: () => this.chunks?.deps.close(),
       serve: (client) => {
-        limitUnsentBytes(client.fd, UNSENT_BYTES_MAX);
+        limitUnsentBytes(client, UNSENT_BYTES_MAX);
         return this.openClients().servers.current.serve(client);
       },
       closeClients: (graceMs) => this.openClients().servers.close(graceMs),

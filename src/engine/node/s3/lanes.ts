@@ -8,6 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { toPromise } from "../../host/task.ts";
+import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import type { LaneJobs, ResponseHead } from "../../s3/api/data/plans.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import type { LaneChunkCalls, MainChunkCalls } from "../../s3/chunks/lane.ts";
@@ -71,6 +72,7 @@ export class S3Lanes implements LaneJobs {
   /** Serves an S3 connection until it ends, moving it between the main thread and workers as needed. */
   async serve(accepted: S3Client): Promise<void> {
     const server = this.servers.current;
+    limitUnsentBytes(accepted);
     for (let client: S3Client | null = accepted; client !== null; ) {
       const bulky: S3Client | null = client.pem === null ? await server.serve(client) : client;
       if (bulky === null) return;

@@ -4,6 +4,7 @@
  */
 
 import { adoptSocket, detachSocket } from "../../os/move-socket.ts";
+import { UnreadAnswers } from "../http/client-memory.ts";
 import { startTls } from "../http/tls-sessions.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { markTransferable } from "../lane/thread-channel.ts";
@@ -44,6 +45,7 @@ export class S3Server {
   private readonly limits: S3Limits;
   private readonly backlog: Backlog;
   private readonly connections = new Map<S3Connection, Promise<void>>();
+  private readonly unread = new UnreadAnswers();
   private checker: Timer | null = null;
 
   /** Each connection gets a handler of its own. */
@@ -80,7 +82,16 @@ export class S3Server {
       };
       const tlsVersion = (): number | null =>
         pem === null ? null : Number(socket.getTLSVersion().slice("TLSv".length));
-      const options = { socket, address, tlsVersion, handler, limits, backlog, leave };
+      const options = {
+        socket,
+        address,
+        tlsVersion,
+        handler,
+        limits,
+        backlog,
+        leave,
+        unread: this.unread,
+      };
       const connection = new S3Connection(options);
       const ended = (): void => {
         connections.delete(connection);

@@ -8,6 +8,7 @@ import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import { type Task, TaskScope, until } from "../../host/task.ts";
 import { ClientSocket } from "../../os/client-socket.ts";
 import { adoptSocket } from "../../os/move-socket.ts";
+import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import { HandshakeDeadline } from "../../volume/nbd/deadline.ts";
 import {
   type Export,
@@ -16,6 +17,7 @@ import {
   type HandshakeProgress,
 } from "../../volume/nbd/handshake.ts";
 import { type JudgeToken, TokenGate } from "../../volume/nbd/token-gate.ts";
+import { UnreadAnswers } from "../http/client-memory.ts";
 import { startTls } from "../http/tls-sessions.ts";
 import type { MovedClient } from "../lane/port.ts";
 import type { NbdExports, OpenedExport, VolumeExport } from "./exports.ts";
@@ -51,6 +53,7 @@ export class NbdServer {
   private readonly judgeToken: JudgeClient;
   /** The timers that repeat the check of a session's token. */
   private readonly tokenChecks = new Map<ClientSocket, Timer>();
+  private readonly unread = new UnreadAnswers();
   private isClosed = false;
   private readonly handlers = {
     binaryType: "uint8array",
@@ -97,8 +100,9 @@ export class NbdServer {
     const [oldest] = this.handshakes.keys();
     if (oldest !== undefined && this.handshakes.size >= HANDSHAKES_MAX) this.giveUp(oldest);
     socket.setNoDelay(true);
+    limitUnsentBytes(socket);
     socket.setKeepAlive(true, KEEPALIVE_MS);
-    const client = new ClientSocket(socket);
+    const client = new ClientSocket(socket, this.unread);
     socket.data = client;
     this.clients.set(client, ended);
     const deadline = new HandshakeDeadline(REAL_CLOCK, () => this.giveUp(client));

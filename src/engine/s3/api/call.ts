@@ -194,9 +194,14 @@ export class S3Call {
    * undo that. It also throws if the access key was revoked or disabled while the body arrived.
    */
   checkMayCommit(): void {
+    this.checkIsWanted();
+    this.currentKey();
+  }
+
+  /** Throws if the client has disconnected. */
+  checkIsWanted(): void {
     if (this.request.isGone())
       throw new S3Error("RequestTimeout", "The client closed the connection.");
-    this.currentKey();
   }
 
   /** The caller's key with the rights that it has now, or null for an anonymous one. Throws if it has ended. */

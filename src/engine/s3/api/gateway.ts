@@ -84,7 +84,7 @@ export class S3Gateway {
   /** The number of answered requests, keyed by operation name and HTTP status. */
   readonly counts = new Map<string, number>();
   private readonly options: GatewayOptions;
-  private readonly listings = new Semaphore(LISTINGS_MAX);
+  private readonly listings = new Semaphore(LISTINGS_MAX, "both ends");
   private services: S3Services | null = null;
   private requestCount = 0;
   /** The shared wait for a leader, if one has begun since the gateway was last ready. */
@@ -136,8 +136,10 @@ export class S3Gateway {
         const route = adminRoute ?? routeOf(request.method, target);
         operation = route.name;
         if (LISTINGS.includes(route.access)) {
-          await this.listings.take();
+          const mustWait = !this.listings.tryTake();
+          if (mustWait) await this.listings.take();
           isListing = true;
+          if (mustWait) call.checkIsWanted();
         }
         await this.admit(call, route, target);
         // Nothing is awaited between the check and the operation's first read: both see one version.

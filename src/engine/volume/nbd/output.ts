@@ -9,6 +9,10 @@ export type Transport = {
   /** Sends all the bytes. Those that cannot be sent yet are copied, so the caller may reuse its buffer. */
   write(bytes: Uint8Array): void;
   unsentBytes(): number;
+  /** Whether the node's memory for replies is full. If so, the session is told once it has room. */
+  mustPause?(): boolean;
+  /** Counts the buffer of a read against that memory, or with a negative number gives it back. */
+  countReading?(bytes: number): void;
   setReading(isOn: boolean): void;
   /** Whether the client has closed its side. */
   readonly hasEnded?: boolean;

@@ -53,6 +53,8 @@ const OPEN_REQUESTS_MAX = 128;
 /** No read starts while the client has more than this many bytes of replies left to read. */
 const UNREAD_BYTES_MAX = 1_024 * 1_024;
 const READING_BYTES_MAX = 2 * 1_024 * 1_024;
+/** A client may have this much in reads however full the node's memory is. */
+const SMALL_READ_BYTES = 64 * 1_024;
 /** Other connections and Paxos get their turn after this much work, counted in bytes. */
 const TURN_BYTES = 1_024 * 1_024;
 const REQUEST_COST_BYTES = 1_024;
@@ -305,6 +307,9 @@ export class NbdSession implements GatewayClient {
   private stepRead(request: NbdRequest): boolean {
     if (this.output.unreadBytes > UNREAD_BYTES_MAX || this.readingBytes > READING_BYTES_MAX)
       return false;
+    const { transport } = this.options;
+    const wantedBytes = this.output.unreadBytes + this.readingBytes + request.length;
+    if (wantedBytes > SMALL_READ_BYTES && transport.mustPause?.() === true) return false;
     const { isStructured } = this.options.terms;
     const isWhole =
       (request.flags & COMMAND_FLAG.dontFragment) !== 0 ||
@@ -330,8 +335,10 @@ export class NbdSession implements GatewayClient {
     else this.isWaiting = true;
     this.turnBytes += buffer.length;
     this.readingBytes += buffer.length;
+    transport.countReading?.(buffer.length);
     this.readBlocks(first, count, buffer, headerBytes, (error) => {
       this.readingBytes -= buffer.length;
+      transport.countReading?.(-buffer.length);
       if (!isFirst || !isLast) {
         this.isWaiting = false;
         if (isLast || error !== null) this.current = null;
