@@ -86,7 +86,7 @@ export function queuedChanges(before: NodeState, after: NodeState): Detail[] {
   return diskChanges(base, flushed(base, false), ", queued and not yet durable");
 }
 
-function diskChanges(before: DiskImage, after: DiskImage, note: string): Detail[] {
+export function diskChanges(before: DiskImage, after: DiskImage, note: string): Detail[] {
   const rows = DB_NAMES.flatMap((db) => {
     const found = differences(before.dbs[db], after.dbs[db]).take(ITEMS_MAX).toArray();
     const count = `${found.length === ITEMS_MAX ? "the first " : ""}${pluralized(found.length, "row")}`;
@@ -162,26 +162,32 @@ export function valueChange(label: string, from: unknown, to: unknown): Detail {
 
 export function fileChange({ key, old, now }: Difference): Detail {
   const path = fromUtf8(key);
-  const lines = (sign: string, bytes: Uint8Array = new Uint8Array()): Detail[] =>
-    new TextDecoder()
-      .decode(bytes)
-      .split("\n", ITEMS_MAX)
-      .flatMap((line) => (line === "" ? [] : [lineChange(sign, line)]));
-  if (old === undefined) return listOf(`+ ${path}, ${now?.length} bytes`, lines("+", now));
-  if (now === undefined) return listOf(`- ${path}, ${old.length} bytes`, lines("-", old));
+  if (old === undefined) return listOf(`+ ${path}, ${now?.length} bytes`, fileLines("+", now));
+  if (now === undefined) return listOf(`- ${path}, ${old.length} bytes`, fileLines("-", old));
   const text = `~ ${path}, ${old.length} → ${now.length} bytes`;
   if (equalBytes(old, now.subarray(0, old.length)))
-    return listOf(text, lines("+", now.subarray(old.length)));
+    return listOf(text, fileLines("+", now.subarray(old.length)));
   const [from, to] = [old, now].map((bytes) => recordIn(new TextDecoder().decode(bytes)));
   return listOf(
     text,
-    from && to ? [valueChange("fields", from, to)] : [...lines("-", old), ...lines("+", now)],
+    from && to
+      ? [valueChange("fields", from, to)]
+      : [...fileLines("-", old), ...fileLines("+", now)],
   );
 }
 
+/** The lines of a file, each after a sign. */
+export const fileLines = (sign: string, bytes: Uint8Array = new Uint8Array()): Detail[] =>
+  new TextDecoder()
+    .decode(bytes)
+    .split("\n", ITEMS_MAX)
+    .flatMap((line) => (line === "" ? [] : [lineChange(sign, line)]));
+
 function lineChange(sign: string, line: string): Detail {
   const record = recordIn(line);
-  return record === null ? { text: `${sign} ${line}` } : { ...detailOf("", record), text: sign };
+  return record === null
+    ? { text: sign === "" ? line : `${sign} ${line}` }
+    : { ...detailOf("", record), text: sign };
 }
 
 /** The record in a line or a file of the merge, or null if the text is not one JSON object. */
@@ -193,9 +199,13 @@ function recordIn(text: string): object | null {
   }
 }
 
-export function dataFileChange(path: string, before?: DataFile, now?: DataFile): Detail[] {
+export function dataFileName(path: string): string {
   const [id] = /\b[\da-f]{32}\b/.exec(path) ?? [];
-  const name = id === undefined ? path : `${path}, of chunk ${chunkName(id)}`;
+  return id === undefined ? path : `${path}, of chunk ${chunkName(id)}`;
+}
+
+export function dataFileChange(path: string, before?: DataFile, now?: DataFile): Detail[] {
+  const name = dataFileName(path);
   if (now === undefined) return [{ text: `- ${name}` }];
   // A file of a real cluster was there all along, though it is listed only from its first change on.
   const old = before ?? (now.base && { size: now.base.size, pages: new Map(), isUnsynced: false });

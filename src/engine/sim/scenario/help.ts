@@ -34,7 +34,7 @@ export type HelpContext = {
 /** The verbs of each group. The other verbs of an area go to their service, or else to `cluster`. */
 const GROUPS: Readonly<Record<string, string>> = {
   ...Object.fromEntries([...SERVICES, "cluster"].map((group) => [group, ""])),
-  look: "status steps queue trace show why events diagram diff ls cat",
+  look: "status state steps queue trace show why cost events diagram diff ls cat",
   time: "step run sleep wait continue break back forward undo redo goto commands schedule",
   messages: "deliver drop dup delay hold release",
   faults:

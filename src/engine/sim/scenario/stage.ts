@@ -7,6 +7,8 @@
 import { EngineError, errorTable } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { worstStatus } from "../../operations/worst-status.ts";
+import { costVerb } from "../inspect/cost.ts";
+import { stateVerb } from "../inspect/state-verb.ts";
 import { inspectVerbs } from "../inspect/verbs.ts";
 import { StepWatcher } from "../steps/progress.ts";
 import { castFault, rolesIn } from "../whatif/question.ts";
@@ -51,6 +53,8 @@ export const generalVerbs: readonly Verb<SessionSim>[] = [
   ...worldVerbs,
   ...runVerbs,
   ...inspectVerbs,
+  stateVerb,
+  costVerb,
   ...whyVerbs,
   diagramVerb,
   ...trialVerbs,

@@ -2,8 +2,10 @@
  * The trace of a simulated run: readable lines (only while recording), a count for each mark, and a
  * running hash of all events. Two runs of one seed must end with the same hash.
  */
+
 import type { ErrorCode } from "../../base/errors.ts";
 import { CausalLog, type LineKind } from "./causes.ts";
+import type { Frame } from "./network.ts";
 
 /** The status of a verb that did not succeed. The real command would exit with this code. */
 export type VerbFailure = { readonly code: ErrorCode; readonly message: string };
@@ -38,6 +40,7 @@ export type ReplayWatcher = {
     readonly cause?: number;
     readonly process?: number | null;
     readonly timer?: string;
+    readonly frame?: Frame;
   }): void;
   /** The newest event is about this message, which a step handles, or which reaches nobody. */
   carry(body: unknown, isMissed?: boolean): void;

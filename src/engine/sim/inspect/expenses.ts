@@ -1,0 +1,65 @@
+/**
+ * Follows a replay from one command on. It notes which events are messages between nodes or disk syncs, and
+ * at which event that command is answered.
+ */
+
+import type { ScenarioSim } from "../scenario/verbs.ts";
+import { COMMAND_PREFIX } from "../scenario/why.ts";
+import type { ReplayWatcher, Trace } from "../world/trace.ts";
+
+/** `name` is the kind of a message, or the node of a sync. */
+export type Expense = {
+  readonly kind: "message" | "sync";
+  readonly name: string;
+  readonly bytes: number;
+};
+
+/** Matches the timer at which a simulated file or file system is synced. */
+const SYNC_TIMER = /\.(fsync|syncfs)\.\d+$/;
+
+export class ExpenseWatcher implements ReplayWatcher {
+  readonly isDone = false;
+  readonly expenses = new Map<number, Expense>();
+  /** The last event of the command, or the one that answers what it has only started. Null until then. */
+  answeredAt: number | null = null;
+  private readonly world: ScenarioSim["world"];
+  private readonly command: number;
+  /** The requests that were open before the command, and those that it has left open. */
+  private earlier: Trace["started"] = [];
+  private started: Trace["started"] = [];
+  private isInCommand = false;
+  private lastBefore = 0;
+  private pending: Expense | null = null;
+
+  constructor({ world }: ScenarioSim, command: number) {
+    this.world = world;
+    this.command = command;
+  }
+
+  take({ kind, frame, process, timer = "" }: Parameters<ReplayWatcher["take"]>[0]): void {
+    const isSync = kind === "flush" || SYNC_TIMER.test(timer);
+    const node = isSync ? [...this.world.live()].find(({ id }) => id === process)?.node : undefined;
+    if (node !== undefined) this.pending = { kind: "sync", name: node, bytes: 0 };
+    if (frame !== undefined && frame.from !== frame.to)
+      this.pending = { kind: "message", name: frame.kind, bytes: frame.bytes.length };
+  }
+
+  cut(): void {
+    const { causes, started } = this.world.trace;
+    const first = causes.at(this.lastBefore + 1);
+    if (first !== null && this.pending !== null) this.expenses.set(first.number, this.pending);
+    if (first?.text.startsWith(COMMAND_PREFIX) === true)
+      this.isInCommand = first.number === this.command;
+    if (causes.last < this.command) this.earlier = [...started];
+    if (this.isInCommand) this.started = started.filter((each) => !this.earlier.includes(each));
+    const isOpen = this.started.some((each) => started.includes(each));
+    if (this.isInCommand) this.answeredAt = isOpen ? null : causes.last;
+    else if (!isOpen && causes.last > this.command) this.answeredAt ??= causes.last;
+    this.lastBefore = causes.last;
+    this.pending = null;
+  }
+
+  carry(): void {}
+
+  defer(): void {}
+}
