@@ -39,7 +39,7 @@ export const costVerb: Verb<SessionSim> = {
     const [watcher] = watchers;
     if (!isComplete || watcher === undefined) return ["interrupted"];
     const { expenses, answeredAt } = watcher;
-    const end = causes.at(answeredAt ?? NO_CAUSE);
+    const end = answerOf(causes, command, answeredAt);
     const path = end === null ? [] : pathTo(causes, end, command);
     const own = eventsOf(causes, [command, ...path], expenses, answeredAt ?? causes.last);
     const [before, after] = [
@@ -52,7 +52,9 @@ export const costVerb: Verb<SessionSim> = {
         `${name}: no answer after ${world.nowMs - command.atMs}ms`,
         ...sumLines("so far", before, expenses),
       ];
-    const later = sumLines("since then, without periodic work", after, expenses);
+    const later = after.some((number) => expenses.has(number))
+      ? sumLines("since then, without periodic work", after, expenses)
+      : [];
     if (!before.some((number) => expenses.has(number)))
       return [
         `${name}: took ${end.atMs - command.atMs}ms, without a message or a disk sync`,
@@ -121,6 +123,20 @@ function commandMeant(causes: CausalLog, words: VerbArgs): TracedEvent {
     "NOT_FOUND",
     `no request begins with ${typed}${near || `; the last is \`${texts[0]}\``}`,
   );
+}
+
+/** The event that answers a command. Of those that come at its last moment, one that it has caused is preferred. */
+function answerOf(
+  causes: CausalLog,
+  command: TracedEvent,
+  answeredAt: number | null,
+): TracedEvent | null {
+  const last = causes.at(answeredAt ?? NO_CAUSE);
+  const own =
+    last &&
+    eventsOf(causes, [command], new Map(), last.number).findLast((number) => number <= last.number);
+  const caused = causes.at(own ?? NO_CAUSE);
+  return caused?.atMs === last?.atMs ? caused : last;
 }
 
 /**

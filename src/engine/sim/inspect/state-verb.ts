@@ -52,7 +52,7 @@ export const stateVerb: Verb<SessionSim> = {
     if (isWhole) return [title, ...whole];
     const folded = foldedLines(details, columns, LINES_MAX);
     const hint =
-      folded.join() === whole.join()
+      folded.length >= whole.length
         ? []
         : ["`all` opens what is folded, and a word such as `replicated` shows only that part"];
     return [title, ...folded, ...hint];
