@@ -193,6 +193,29 @@ test("a key or a mode that cannot work is refused before the directory is touche
   );
 });
 
+test("a line of --peers-file is one peer, and a file without any is named", async () => {
+  await using node = await prepared();
+  const secret = join(node.dir, "secret");
+  writeFileSync(secret, FIRST);
+  const read = (text: string) => {
+    writeFileSync(node.file, text);
+    return startSettingsOf({
+      dir: node.dir,
+      name: "a",
+      "peers-file": node.file,
+      "secret-file": secret,
+    });
+  };
+  const { peers } = await read(" a=alpha , b=beta, # ours\r\n\tc=gamma\r");
+  expect(peers?.map(({ name, peer }) => `${name} ${peer.host}`)).toEqual([
+    "a alpha",
+    "b beta",
+    "c gamma",
+  ]);
+  await expect(read("a alpha\nb beta\n")).rejects.toThrow('"a alpha" is not HOST');
+  await expect(read("# none yet\n")).rejects.toThrow(`${node.file} lists no peer`);
+});
+
 test("spaces and blank lines at the end of a key's file are not part of the key", async () => {
   await using node = await prepared();
   const files = { "s3-access-key-file": node.file, "s3-secret-key-file": node.file };

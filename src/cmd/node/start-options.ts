@@ -258,8 +258,11 @@ async function withPeersFile(options: Options): Promise<Options> {
   });
   const listed = peers
     .replace(/#.*/g, "")
-    .split(/[\s,]+/)
+    .split(/[\r\n,]/)
+    .map((peer) => peer.trim())
     .filter((peer) => peer !== "");
+  if (listed.length === 0)
+    throw new EngineError("BAD_OPTION", `--peers-file ${file} lists no peer`);
   return { ...options, peers: listed.join() };
 }
 

@@ -8,9 +8,10 @@ import { userInfo } from "node:os";
 import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { decodeText } from "../../engine/base/text.ts";
 import { PRIVILEGED_PORTS } from "../../engine/os/endpoint.ts";
 import { resolveDirOption } from "../../engine/os/make-folder.ts";
-import { CONFIG_LIMIT, readText } from "../../engine/os/read-whole.ts";
+import { CONFIG_LIMIT, readBytes } from "../../engine/os/read-whole.ts";
 import { selfCommand } from "../../engine/os/self.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { command } from "../cli/spec.ts";
@@ -64,9 +65,9 @@ export const nodeUnit = command({
     const given = ctx.options["env-file"];
     const envFile = given === undefined ? null : resolveDirOption("--env-file", given);
     // The environment file may be readable only by root, or may not exist yet.
-    const text = envFile && (await readText(envFile, CONFIG_LIMIT).catch(() => null));
-    if (envFile !== null) checkVariableLines(envFile, text ?? "");
-    const variables = variablesIn(text ?? "");
+    const bytes = envFile && (await readBytes(envFile, CONFIG_LIMIT).catch(() => null));
+    if (envFile && bytes) checkVariableLines(envFile, bytes);
+    const variables = variablesIn(bytes ? decodeText(bytes) : "");
     if (resolveDirOption("CAIRN_DIR", variables["CAIRN_DIR"] || dir) !== dir)
       throw new EngineError("BAD_OPTION", `${envFile} has another CAIRN_DIR than --dir ${dir}`);
     if (!existsSync(dir))

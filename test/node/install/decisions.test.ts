@@ -236,10 +236,26 @@ test.each([
   ['CAIRN_DIR="/big" # the new disk', "a part of CAIRN_DIR"],
   ['CAIRN_PEERS="alpha,', "must end on its line"],
   ["CAIRN_PEERS=alpha,\\", "must end on its line"],
+  ["CAIRN_DIR\u00a0=/big", "no-break"],
+  ["CAIRN_DIR=/big\u00a0", "no-break"],
+  ["cairn_dir=/big", "write it as CAIRN_DIR"],
 ])("the line %p of an environment file is refused, and not passed over", (line, why) => {
-  const check = () => checkVariableLines("env", `# ours\r\n\r\nA='1 # 2'\r\n${line}\r\n`);
+  const text = `# ours\r\n\rno_proxy='1 #\u00a02'\n${line}\r\n`;
+  const check = () => checkVariableLines("env", Buffer.from(text));
   expect(check).toThrow("env, line 4: ");
   expect(check).toThrow(why);
+});
+
+test.each([
+  ["utf8", "UTF-8"],
+  ["utf16le", "UTF-16LE"],
+] as const)("an environment file in %s with a byte order mark is refused", (encoding, name) => {
+  const bytes = Buffer.from("\ufeffCAIRN_DIR=/big\r\n", encoding);
+  expect(() => checkVariableLines("env", bytes)).toThrow(`env is ${name} with a byte order mark`);
+});
+
+test("the lines of an environment file end as they do for systemd", () => {
+  expect(variablesIn("# ours\rA=1\r\nB=2\nC=3\r")).toEqual({ A: "1", B: "2", C: "3" });
 });
 
 test("an environment file keeps the lines that do not change", () => {

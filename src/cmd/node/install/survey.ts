@@ -2,7 +2,7 @@
  * Reads what `cairn node install` needs to know of this machine, and changes nothing.
  */
 
-import { existsSync, readdirSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { hostname, networkInterfaces } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
@@ -73,7 +73,7 @@ export async function surveyMachine({ options: asked, words }: InstallContext): 
   const unit = unitText === null ? null : parseUnit(unitText);
   const envFile = unit === null ? ENV_PATH : unit.envFile;
   const envText = (envFile && readSmallFile(envFile)) ?? "";
-  checkVariableLines(envFile ?? ENV_PATH, envText);
+  if (envFile !== null && envText !== "") checkVariableLines(envFile, readFileSync(envFile));
   const variables = variablesIn(envText);
   const usual = unit?.dir ?? (variables["CAIRN_DIR"] || DEFAULT_DIR);
   const dir = resolveDirOption("--dir", asked.dir ?? usual);
