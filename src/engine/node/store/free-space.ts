@@ -8,25 +8,41 @@ import { dirname } from "node:path";
 import { reservedBytesOf } from "../../store/lmdb/space.ts";
 import type { EnvironmentStat } from "../../store/lmdb/store.ts";
 import { diskFreeBytes, fallocate, isNoSpace } from "../../store/os/file-system.ts";
+import { GROW_BYTES, OVERDUE_BYTES } from "./journal-files.ts";
 
-/** The free pages, on the disk or within the file, that puts may not use: 16 MiB with 4 KiB pages. */
+/** The pages that puts leave beyond the end of a file without free pages: 16 MiB with 4 KiB pages. */
 const MARGIN_PAGES = 4_096;
 /** The pages that puts always leave beyond the file's end, since its free pages may be scattered or pinned. */
 const FLOOR_PAGES = 768;
+/** Once this share of the file is free, puts may go down to the floor. */
+const AMPLE_FREE_SHARE = 1 / 4;
 /** With more free space than this, the exact amount does not matter. */
 const PLENTY_BYTES = 2 * 1_024 ** 3;
-/** The space reserved for each journal file, which rotates at 4 MiB and grows by 1 MiB at a time. */
-const JOURNAL_BYTES = 6 * 1_024 * 1_024;
+/** The space reserved for each journal file: the most that it takes while few versions wait for the store. */
+const JOURNAL_BYTES = OVERDUE_BYTES + GROW_BYTES;
 /** The free space needed before the journal's reserve is allocated, so that it does not crowd out data. */
-const JOURNAL_FREE_BYTES = 32 * 1_024 * 1_024;
+const JOURNAL_FREE_BYTES = 2 * JOURNAL_BYTES + 20 * 1_024 * 1_024;
 
 /** Returns the bytes by which the store may still grow, which is negative if the safety margin is in use. */
 export function storeFreeBytesOf(dataPath: string, stat: () => EnvironmentStat): number {
   const diskBytes = diskFreeBytes(dirname(dataPath));
   if (diskBytes >= PLENTY_BYTES) return diskBytes;
-  const { freeBytes, pageBytes } = stat();
-  const beyond = diskBytes + reservedBytesOf(dataPath);
-  return Math.min(beyond - FLOOR_PAGES * pageBytes, beyond + freeBytes - MARGIN_PAGES * pageBytes);
+  return diskBytes + reservedBytesOf(dataPath) - marginBytesOf(stat());
+}
+
+/**
+ * The space that puts leave beyond the file's end. It shrinks with the share of free pages, and not with
+ * their number: a file that is nearly used up grows in spite of them, and never shrinks by itself. If it
+ * could grow to the floor, it would refuse puts even when it is empty again.
+ */
+export function marginBytesOf({
+  freeBytes,
+  liveBytes,
+  pageBytes,
+}: Pick<EnvironmentStat, "freeBytes" | "liveBytes" | "pageBytes">): number {
+  const [usual, floor] = [MARGIN_PAGES * pageBytes, FLOOR_PAGES * pageBytes];
+  const ampleBytes = Math.max(usual - floor, (liveBytes + freeBytes) * AMPLE_FREE_SHARE);
+  return usual - Math.floor((usual - floor) * Math.min(1, freeBytes / ampleBytes));
 }
 
 /** Preallocates both journal files without changing their length. Returns false if too little space is free. */

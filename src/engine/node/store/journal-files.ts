@@ -14,6 +14,8 @@ import { type ByteTree, emptyTree, treeBytes } from "../../store/tree.ts";
 export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
 export const mayRotateJournal = (end: number, rows: () => ByteTree): boolean =>
   end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
+/** The file length at which the journal rotates however many rows must be copied. */
+export const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
 /** Journal files grow in steps of this size, so that most flushes need not write file metadata. */
 export const GROW_BYTES = 1_024 * 1_024;
 

@@ -41,6 +41,7 @@ import {
   GROW_BYTES,
   journalFaultBefore,
   mayRotateJournal,
+  OVERDUE_BYTES,
   type RecoveredJournal,
   recoverJournal,
   SEGMENT_BYTES,
@@ -67,8 +68,6 @@ const SLOW_COMMIT_MS = 200;
  * deleted. Copying two thousand stalls the node for 30 ms.
  */
 const CARRIED_COUNT = 256;
-/** The file length at which the journal rotates however many rows must be copied. */
-const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
 /** The rows of a full record are split into batches of this size. */
 const PART_BYTES = 2 * 1_024 * 1_024;
 

@@ -31,9 +31,10 @@ export class FileSpace {
   /** Lets another thread reserve this much after the file's end, so that `reserve` need not call the disk. */
   async reserveAhead(bytes: number): Promise<void> {
     const from = this.aside === undefined ? 0 : statSync(this.path).size;
-    const askBytes = bytes + AHEAD_BYTES;
     if (this.aside === undefined || from + bytes <= this.reservedTo) return;
-    if (this.behind(from) >= askBytes && (await this.aside(this.fd, from, askBytes)))
+    const mayHave = this.behind(from);
+    const askBytes = wantedBytes(bytes, mayHave);
+    if (mayHave >= askBytes && (await this.aside(this.fd, from, askBytes)))
       this.reservedTo = from + askBytes;
   }
 
@@ -41,7 +42,7 @@ export class FileSpace {
   reserve(from: number, bytes: number): boolean {
     if (from + bytes <= this.reservedTo) return true;
     const mayHave = this.behind(from);
-    for (const askBytes of [bytes + AHEAD_BYTES, bytes]) {
+    for (const askBytes of [wantedBytes(bytes, mayHave), bytes]) {
       // If asked for too much, ext4 allocates what is left and then fails.
       if (mayHave < askBytes || !fallocate(this.fd, "reserve", from, askBytes)) continue;
       this.reservedTo = from + askBytes;
@@ -83,6 +84,10 @@ export class FileSpace {
 
 /** The extra space that is preallocated if available, so that most commits need no system call. */
 const AHEAD_BYTES = 4 * 1_024 * 1_024;
+/** That extra space is not taken from the last bytes of a disk, which the journal may need. */
+const LEFT_BYTES = 16 * 1_024 * 1_024;
+const wantedBytes = (bytes: number, mayHave: number): number =>
+  mayHave >= bytes + AHEAD_BYTES + LEFT_BYTES ? bytes + AHEAD_BYTES : bytes;
 /** Below this much free space the disk counts as nearly full. It covers concurrent commits of several processes. */
 const TIGHT_BYTES = 256 * 1_024 * 1_024;
 /** The unit of `stat`'s block count, on every file system. */
