@@ -7,6 +7,7 @@
 import type { Clocks, Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import type { OpenWait, Wait } from "../base/waits.ts";
 import { revisionedKvService } from "../kv/service.ts";
 import type {
   AddAnswer,
@@ -31,6 +32,14 @@ import {
 } from "../log/merge/queue/fetch.ts";
 import { initialQueue, stepQueue } from "../log/merge/queue/queue.ts";
 import { initialStorage, isStorageRequest, stepStorage } from "../log/merge/storage/storage.ts";
+import {
+  addWaits,
+  backupWait,
+  distWait,
+  fetchWait,
+  promoteWait,
+  queueWait,
+} from "../log/merge/waits.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import {
   beginSync,
@@ -45,6 +54,7 @@ import { clusterService } from "../paxos/services/cluster.ts";
 import { logService, type RegisterOwner } from "../paxos/services/log.ts";
 import { serviceOf } from "../paxos/services/services.ts";
 import { initialPaxos, type PaxosState } from "../paxos/state.ts";
+import { paxosWaits } from "../paxos/waits.ts";
 import { hasAudits } from "../s3/audit/backlog.ts";
 import { s3Service } from "../s3/metadata/service.ts";
 import type { SyncCall, SyncDeps, SyncState } from "../sync/state.ts";
@@ -101,6 +111,7 @@ export function assembleDaemon(config: MergeConfig): DaemonCore {
   return {
     name: "daemon",
     memory: [storage, receiver],
+    waits: (monotonicMs) => addWaits(storage, monotonicMs),
     step: (event, snap) => stepParts(parts, event, snap),
   };
 }
@@ -172,6 +183,10 @@ export function assembleStep(
   return { name: core.name, memory: core, step };
 }
 
+const stepWaits = (name: string, wait: Wait): OpenWait[] => [
+  { id: null, request: `merge ${name}`, wait },
+];
+
 function bindStep(config: MergeConfig, name: StepName, ends: CachedQueueEnds): StepCore {
   switch (name.step) {
     case "fetch": {
@@ -182,17 +197,24 @@ function bindStep(config: MergeConfig, name: StepName, ends: CachedQueueEnds): S
         ends.set(storage, verifiedQueueEnd(state));
         return effects;
       };
-      return { name: `fetch.${storage}`, memory: state, step };
+      const waits = (): OpenWait[] => stepWaits(`fetch ${storage}`, fetchWait(state));
+      return { name: `fetch.${storage}`, memory: state, waits, step };
     }
     case "queue": {
       const state = initialQueue(config, name.givenUp);
-      return { name: "queue", memory: state, step: (event, snap) => stepQueue(state, event, snap) };
+      return {
+        name: "queue",
+        memory: state,
+        waits: () => stepWaits("queue", queueWait(state)),
+        step: (event, snap) => stepQueue(state, event, snap),
+      };
     }
     case "backup": {
       const state = initialBackup(config, name.secondary);
       return {
         name: `backup.${name.secondary}`,
         memory: state,
+        waits: () => stepWaits(`backup ${name.secondary}`, backupWait(state)),
         step: (event, snap) => stepBackup(state, event, snap),
       };
     }
@@ -201,6 +223,7 @@ function bindStep(config: MergeConfig, name: StepName, ends: CachedQueueEnds): S
       return {
         name: name.step,
         memory: state,
+        waits: () => stepWaits(name.step, promoteWait(state)),
         step: (event, snap) => stepPromote(state, event, snap),
       };
     }
@@ -210,6 +233,7 @@ function bindStep(config: MergeConfig, name: StepName, ends: CachedQueueEnds): S
       return {
         name: name.step,
         memory: state,
+        waits: () => stepWaits(name.step, distWait(state)),
         step: (event, snap) => stepDist(state, event, snap),
       };
     }
@@ -251,6 +275,7 @@ export function assembleReplica(
   return {
     name: "replica",
     state,
+    waits: (monotonicMs) => paxosWaits(state, monotonicMs),
     step: (event, snap) => stepPaxos(state, services, event, snap),
     handles: (body) => isPaxosRequest(services, body),
     mayWrite: (body) => (serviceOf(services, body)?.keysOf(body).length ?? 0) > 0,

@@ -4,8 +4,10 @@
  * from the other: whether the node must abstain from voting, the version at which a sync ended,
  * which versions are held against trimming, that a sync is needed, and that state changed.
  */
+
 import type { Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
+import type { OpenWait } from "../base/waits.ts";
 import { findVoter, isVoterDisk, majorityOf } from "../paxos/cluster/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import { hasLeaseQuorum } from "../paxos/core/leases.ts";
@@ -16,6 +18,7 @@ import { setWatched } from "../paxos/paxos.ts";
 import { isFirstTerm } from "../paxos/queries.ts";
 import type { RegisterOwner } from "../paxos/services/log.ts";
 import type { PaxosState } from "../paxos/state.ts";
+import { paxosWaits } from "../paxos/waits.ts";
 import { lowestHeldVersion } from "../sync/hold.ts";
 import {
   initialSync,
@@ -27,6 +30,7 @@ import {
   type SyncState,
 } from "../sync/state.ts";
 import { isSyncRequest, mustAbstain, stepSync, takeSynced, waitsForStore } from "../sync/sync.ts";
+import { syncWaits } from "../sync/waits.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { assembleReplica, type ReplicaCore } from "./assemble.ts";
 import { partForEvent, stripPartNumber, tagWithPart } from "./parts.ts";
@@ -85,6 +89,7 @@ export function assembleMember(options: MemberOptions): MemberCore {
     facts: member.replica.facts,
     handles: (body) => isSyncRequest(body) || member.replica.handles(body),
     mayWrite: (body) => partOf(body) === PAXOS && member.replica.mayWrite(body as WireRequest),
+    waits: (monotonicMs) => member.waits(monotonicMs),
     step: (event, snap) => member.step(event, snap),
   };
 }
@@ -163,6 +168,17 @@ class Member {
     // In a batch of requests, Paxos and store sync exchange their changes only after the last request.
     if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out);
     return inOrder(out);
+  }
+
+  *waits(monotonicMs: number): Generator<OpenWait> {
+    yield* syncWaits(this.sync);
+    for (const each of paxosWaits(this.replica.state, monotonicMs)) {
+      const { call } = each.wait;
+      // Peers know a request by the ID that `tagWithPart` has given it.
+      yield call === undefined
+        ? each
+        : { ...each, wait: { ...each.wait, call: call * PARTS + PAXOS } };
+    }
   }
 
   private stepPart(part: number, event: MemberEvent, snap: Snapshot, out: Effects): void {

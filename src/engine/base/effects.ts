@@ -30,8 +30,10 @@
  * 11. A request with `more` is followed at once by another, and a core may batch them. The last
  *     request of such a group has no `more`.
  */
+
 import type { ErrorCode } from "./errors.ts";
 import type { NodeId } from "./ids.ts";
+import type { OpenWait } from "./waits.ts";
 
 /**
  * Named databases. `replicated` and `local` share one environment. `accepts` is separate, small and
@@ -194,5 +196,7 @@ export type Core<Request, Answer, Send, Reply> = {
    * driver reads it.
    */
   readonly memory?: object;
+  /** What the core's open requests wait for. It changes nothing, and may be called between any two steps. */
+  waits?(monotonicMs: number): Iterable<OpenWait>;
   step(event: Event<Request, Answer>, snap: Snapshot): readonly Effect<Send, Reply>[];
 };

@@ -26,6 +26,11 @@ export class OpenCalls<Reply> {
     return this.open.size;
   }
 
+  /** The nodes that owe a reply. */
+  peers(): NodeId[] {
+    return [...new Set(this.open.values().map(({ to }) => to))];
+  }
+
   /** Registers a call and returns the ID to send with it. `abandon` can fail the calls of one `group`. */
   add(
     to: NodeId,

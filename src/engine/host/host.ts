@@ -54,6 +54,7 @@ export function* waitAtMost<T>(
 ): Task<boolean> {
   if (future.isDone) return true;
   const first = new Future<void>();
+  first.awaits = future;
   const cancel = host.timer(ms, "timeout", () => first.resolve());
   future.onDone(() => first.resolve());
   yield* first;

@@ -4,9 +4,20 @@
  * runtime's microtask queue. A task resumes inside the event that it waited for, so the simulator
  * can replay it exactly.
  */
+import type { Wait } from "../base/waits.ts";
 
-type Wait = (resume: (value: unknown) => void) => void;
-export type Task<T = void> = Generator<Wait, T, unknown>;
+/** What a task yields: a function that is given the way to resume it, or the future that it awaits. */
+type Suspension = ((resume: (value: unknown) => void) => void) | Awaitable;
+export type Task<T = void> = Generator<Suspension, T, unknown>;
+
+/** Something that can say what it waits for. Null means that it does not know. */
+export type Waiter = { wait(): Wait | null };
+type Awaitable = Waiter & { onDone(waiter: () => void): void };
+/** Where a running task notes the future that it awaits. */
+export type TaskNote = { awaits: Waiter | null };
+
+export const futureIn = (suspension: Suspension): Awaitable | null =>
+  typeof suspension === "function" ? null : suspension;
 
 /** Suspends a task until `start` calls `done`, and returns the value passed. The task resumes inside `done`. */
 export function* until<T = void>(start: (done: (value: T) => void) => void): Task<T> {
@@ -24,17 +35,19 @@ export class TaskScope {
   }
 
   /** Runs a task up to its first wait. `done` is not called if the scope is stopped first. */
-  run<T>(task: Task<T>, done?: (value: T) => void): void {
+  run<T>(task: Task<T>, done?: (value: T) => void, note?: TaskNote): void {
     const ready: unknown[] = [];
     let isRunning = false;
     const steps = (): void => {
       while (ready.length > 0 && !this.isStopped) {
         const next = task.next(ready.pop());
+        if (note !== undefined) note.awaits = next.done === true ? null : futureIn(next.value);
         if (next.done === true) done?.(next.value);
-        else next.value(resume);
+        else if (typeof next.value === "function") next.value(resume);
+        else next.value.onDone(resume);
       }
     };
-    const resume = (value: unknown): void => {
+    const resume = (value?: unknown): void => {
       ready.push(value);
       if (isRunning) return; // a wait that ended at once: the loop above continues
       isRunning = true;
@@ -86,6 +99,8 @@ function drain(): void {
 type Outcome<T> = { readonly value: T } | { readonly error: unknown };
 
 export class Future<T> {
+  /** The work that will settle this future, if that is known. Only `wait` reads it. */
+  awaits: Waiter | null = null;
   private outcome: Outcome<T> | null = null;
   private waiters: (() => void)[] = [];
 
@@ -109,19 +124,25 @@ export class Future<T> {
     return this.outcome.value;
   }
 
+  /** What the future waits for in the end. */
+  wait(): Wait | null {
+    return this.awaits?.wait() ?? null;
+  }
+
   onDone(waiter: () => void): void {
     if (this.outcome === null) this.waiters.push(waiter);
     else waiter();
   }
 
   *[Symbol.iterator](): Task<T> {
-    if (this.outcome === null) yield (resume) => this.onDone(resume as () => void);
+    if (this.outcome === null) yield this;
     return this.result();
   }
 
   private settle(outcome: Outcome<T>): this {
     if (this.outcome !== null) return this;
     this.outcome = outcome;
+    this.awaits = null;
     for (const waiter of this.waiters) settled.push(waiter);
     this.waiters = [];
     drain();
@@ -132,8 +153,11 @@ export class Future<T> {
 /** Runs a task up to its first wait. The future gets its result, or what it throws. */
 export function spawn<T>(task: Task<T>, scope: TaskScope = UNSCOPED): Future<T> {
   const future = new Future<T>();
-  scope.run(outcomeOf(task), (outcome) =>
-    "error" in outcome ? future.reject(outcome.error) : future.resolve(outcome.value),
+  scope.run(
+    outcomeOf(task),
+    (outcome) =>
+      "error" in outcome ? future.reject(outcome.error) : future.resolve(outcome.value),
+    future,
   );
   return future;
 }
@@ -183,16 +207,31 @@ export function* immediateTask<T>(work: () => T): Task<T> {
   return yield* new Future<T>().resolve(work());
 }
 
+/** Stands for several futures: the first wait among them, from all the nodes that owe the same. */
+export const waiterOf = (futures: readonly Waiter[]): Waiter => ({
+  wait() {
+    const waits = futures.flatMap((future) => future.wait() ?? []);
+    const [first] = waits;
+    if (first === undefined) return null;
+    const alike = waits.filter(
+      ({ reason, subject }) => reason === first.reason && subject === first.subject,
+    );
+    return { ...first, from: [...new Set(alike.flatMap(({ from }) => from))] };
+  },
+});
+
 /** Returns a future that completes as soon as any of `futures` does. */
-export function whenAny(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
+export function whenAny(futures: readonly Awaitable[]): Future<void> {
   const first = new Future<void>();
+  first.awaits = waiterOf(futures);
   for (const future of futures) future.onDone(() => first.resolve());
   return first;
 }
 
 /** Returns a future that completes once all of `futures` have. */
-export function whenAll(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
+export function whenAll(futures: readonly Awaitable[]): Future<void> {
   const last = new Future<void>();
+  last.awaits = waiterOf(futures);
   let left = futures.length;
   for (const future of futures) future.onDone(() => --left === 0 && last.resolve());
   return futures.length === 0 ? last.resolve() : last;

@@ -442,20 +442,25 @@ export function armExpiry(ctx: StepContext): void {
   armTimer(ctx, EXPIRY_TIMER, SWEEP_MS);
 }
 
-/** Fails the requests that are past their deadline, with what is known about each. */
-export function expireRequests(ctx: StepContext): void {
-  const { state, monotonicMs } = ctx;
-  const { clients } = state;
-  clients.isSweeping = false;
+/** Returns when a request fails: at its deadline, or later while the queue moves or the disks are slow. */
+export function expiryMsOf(state: PaxosState, monotonicMs: number): (call: AwaitedCall) => number {
   const { requestMs } = state.config.timing;
   const slackMs = Math.max(
     0,
     WRITE_FLUSHES * decayedPeakMs(state.pacing.flushTime, monotonicMs) - requestMs,
   );
   const movingUntilMs = state.pacing.queueMovedMs + requestMs;
-  const isLate = ({ deadlineMs, queuedUntilMs = 0 }: AwaitedCall): boolean =>
-    deadlineMs <= monotonicMs &&
-    Math.min(Math.max(deadlineMs, movingUntilMs) + slackMs, queuedUntilMs) <= monotonicMs;
+  return ({ deadlineMs, queuedUntilMs = 0 }) =>
+    Math.max(deadlineMs, Math.min(Math.max(deadlineMs, movingUntilMs) + slackMs, queuedUntilMs));
+}
+
+/** Fails the requests that are past their deadline, with what is known about each. */
+export function expireRequests(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
+  const { clients } = state;
+  clients.isSweeping = false;
+  const expiryMs = expiryMsOf(state, monotonicMs);
+  const isLate = (call: AwaitedCall): boolean => expiryMs(call) <= monotonicMs;
   if (clients.queue.some(isLate)) {
     for (const command of clients.queue)
       if (isLate(command)) giveUp(ctx, command, "PAXOS_NO_QUORUM");

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { waitAtMost } from "../../host/host.ts";
-import { Future, spawn, type Task } from "../../host/task.ts";
+import { Future, spawn, type Task, type Waiter, waiterOf } from "../../host/task.ts";
 import { votersIn } from "../metadata/change.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { CLOCK_MOVED, clocksAgree } from "../metadata/dated.ts";
@@ -201,8 +201,11 @@ export class AgreedClock {
     const round: Round = { readings: [], majority: majorityAmong(voters.length) };
     const enough = new Future<void>();
     let waitingCount = voters.length;
+    const polls: Waiter[] = [];
+    enough.awaits = waiterOf(polls);
     for (const voter of voters) {
       const pending = spawn(this.pollVoter(voter, round));
+      polls.push(pending);
       pending.onDone(() => {
         pending.result();
         if (--waitingCount === 0 || (isClose(round, "wallMs") && isClose(round, "steadyMs")))

@@ -155,7 +155,7 @@ export abstract class SimHost<Extra = never>
   ask(body: WireRequest, timeoutMs = ASK_MS): Future<Answer> {
     const code = body.kind === "table.command" ? "PAXOS_OUTCOME_UNKNOWN" : "TIMEOUT";
     const late = refused(code, `Paxos did not answer within ${timeoutMs} ms`);
-    return this.request(CLIENT, new PendingRequests(timeoutMs), late, (id) =>
+    return this.request(CLIENT, body, new PendingRequests(timeoutMs), late, (id) =>
       this.timer(0, "ask", () => {
         const { timeMs, monotonicMs } = this.now.event;
         const request = { id, from: CLIENT, body, timeoutMs };
@@ -166,8 +166,12 @@ export abstract class SimHost<Extra = never>
 
   call(to: NodeId, body: WireRequest): Future<Answer> {
     const link = this.links.getOrInsertComputed(to, () => new PendingRequests(CALL_TIMEOUT_MS));
-    return this.request(to, link, refused("UNAVAILABLE", `${to} did not answer`), (requestId) =>
-      this.emit({ kind: "send", to, requestId, body }),
+    return this.request(
+      to,
+      body,
+      link,
+      refused("UNAVAILABLE", `${to} did not answer`),
+      (requestId) => this.emit({ kind: "send", to, requestId, body }),
     );
   }
 
@@ -251,6 +255,7 @@ export abstract class SimHost<Extra = never>
 
   private request(
     to: NodeId,
+    { kind }: WireRequest,
     link: PendingRequests,
     late: Answer,
     send: (id: number) => void,
@@ -266,6 +271,12 @@ export abstract class SimHost<Extra = never>
     const expire = (): void => {
       if (leftMs() === 0) this.calls.end(id, late);
       else cancel = this.timer(leftMs(), "timeout", expire);
+    };
+    answer.awaits = {
+      wait: () =>
+        to === CLIENT
+          ? { reason: "replica", from: [], leftMs: leftMs(), call: id }
+          : { reason: "call", subject: kind, from: [to], leftMs: leftMs() },
     };
     link.add(id, this.monotonicMs());
     let cancel = this.timer(leftMs(), "timeout", expire);

@@ -5,7 +5,9 @@
 
 import type { ScenarioSim } from "../scenario/verbs.ts";
 import { COMMAND_PREFIX } from "../scenario/why.ts";
-import type { ReplayWatcher, Trace } from "../world/trace.ts";
+import { SYNC_TIMER } from "../waiting/whereabouts.ts";
+import type { OpenRequest } from "../world/requests.ts";
+import type { ReplayWatcher } from "../world/trace.ts";
 
 /** `name` is the kind of a message, or the node of a sync. */
 export type Expense = {
@@ -14,9 +16,6 @@ export type Expense = {
   readonly bytes: number;
 };
 
-/** Matches the timer at which a simulated file or file system is synced. */
-const SYNC_TIMER = /\.(fsync|syncfs)\.\d+$/;
-
 export class ExpenseWatcher implements ReplayWatcher {
   readonly isDone = false;
   readonly expenses = new Map<number, Expense>();
@@ -24,14 +23,15 @@ export class ExpenseWatcher implements ReplayWatcher {
   answeredAt: number | null = null;
   private readonly world: ScenarioSim["world"];
   private readonly command: number;
-  /** The requests that were open before the command, and those that it has left open. */
-  private earlier: Trace["started"] = [];
-  private started: Trace["started"] = [];
+  private readonly open: ScenarioSim["open"];
+  /** The requests that the command has left open. */
+  private started: readonly OpenRequest[] = [];
   private isInCommand = false;
   private lastBefore = 0;
   private pending: Expense | null = null;
 
-  constructor({ world }: ScenarioSim, command: number) {
+  constructor({ world, open }: ScenarioSim, command: number) {
+    this.open = open;
     this.world = world;
     this.command = command;
   }
@@ -45,14 +45,14 @@ export class ExpenseWatcher implements ReplayWatcher {
   }
 
   cut(): void {
-    const { causes, started } = this.world.trace;
+    const { causes } = this.world.trace;
     const first = causes.at(this.lastBefore + 1);
     if (first !== null && this.pending !== null) this.expenses.set(first.number, this.pending);
     if (first?.text.startsWith(COMMAND_PREFIX) === true)
       this.isInCommand = first.number === this.command;
-    if (causes.last < this.command) this.earlier = [...started];
-    if (this.isInCommand) this.started = started.filter((each) => !this.earlier.includes(each));
-    const isOpen = this.started.some((each) => started.includes(each));
+    if (this.isInCommand)
+      this.started = this.open.requests().filter(({ event }) => event >= this.command);
+    const isOpen = this.started.some((each) => each.isOpen());
     if (this.isInCommand) this.answeredAt = isOpen ? null : causes.last;
     else if (!isOpen && causes.last > this.command) this.answeredAt ??= causes.last;
     this.lastBefore = causes.last;

@@ -14,6 +14,7 @@ import { leafHashes } from "../../log/format/merkle.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { LogTerm } from "../../paxos/services/register.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
+import { listCall } from "../waiting/follow.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -173,6 +174,7 @@ export class ScriptedLog extends MergeCluster {
     const bundle = encodeBundle(entries);
     const call = this.world.request(storage, { kind: "add", bundle }, this.service);
     if (this.world.trace.recording) this.sentAdds.push({ hashes: leafHashes(bundle), call });
+    listCall(this.world, "log add", call);
     this.adds.follow(call);
     runFor(this.world, waitMs, () => call.state !== "waiting");
     return call;

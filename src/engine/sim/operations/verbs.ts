@@ -4,6 +4,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
+import { CLIENT } from "../../base/ids.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { cancelDrain, cancelledText, drain, drainedText } from "../../operations/drain.ts";
@@ -38,7 +39,24 @@ export function runCommand(
   const isStarted = words.flag("start");
   words.done();
   if (isStarted) {
-    const { ended } = operations.start(words.verb, (deps) => attempt(task(deps)), timeoutMs);
+    const { ended, notes } = operations.start(words.verb, (deps) => attempt(task(deps)), timeoutMs);
+    const endMs = world.nowMs + timeoutMs;
+    world.trace.listRequest({
+      text: words.verb,
+      node: CLIENT,
+      isOpen: () => !ended.isDone,
+      waits: () => [
+        {
+          node: CLIENT,
+          wait: {
+            reason: "command",
+            from: [],
+            subject: notes.at(-1) ?? "it has reported nothing yet",
+            leftMs: endMs - world.nowMs,
+          },
+        },
+      ],
+    });
     world.trace.started.push(() => {
       if (!ended.isDone) return null;
       const end = ended.result();

@@ -36,6 +36,7 @@ import {
   versionOf,
 } from "../../s3/metadata/schema.ts";
 import type { CommitResult } from "../../s3/metadata/service.ts";
+import { noting, taskWaits, unstartedNote } from "../waiting/follow.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 import { bucketRef, bucketsIn, isAuditedBucket, NO_ATTRIBUTES } from "./command-parts.ts";
 import { KeyHistories, type KeyHistory, type ObjectWrite } from "./histories.ts";
@@ -45,6 +46,7 @@ import {
   errorToReply,
   failedReply,
   NO_SUCH_KEY,
+  outcomeText,
   type S3Reply,
   type SimS3Request,
 } from "./replies.ts";
@@ -287,13 +289,20 @@ export class S3Clients {
     this.requests.push(request);
     if (cluster.nodeAt(via) === null)
       return Object.assign(request, { outcome: CONNECTION_REFUSED });
+    const note = unstartedNote();
     request.call = cluster.run(via, function* (table) {
       try {
-        request.outcome = yield* work(table);
+        request.outcome = yield* noting(work(table), note);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
         request.outcome = errorToReply(error);
       }
+    });
+    cluster.world.trace.listRequest({
+      text,
+      node: via,
+      isOpen: () => outcomeText(request) === null,
+      waits: () => taskWaits(cluster.world, via, note),
     });
     return request;
   }

@@ -8,6 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { RunVerdict } from "../rehearse/verdict.ts";
 import type { Subject } from "../whatif/subject.ts";
 import type { AnyWorld, Violation } from "../world/any-world.ts";
+import type { OpenRequest } from "../world/requests.ts";
 import type { ActionRecording } from "../world/tape.ts";
 import { withCommands } from "./commands.ts";
 import type { VerbCall } from "./grammar.ts";
@@ -109,6 +110,8 @@ export type RunningSim = Simulation & {
   readonly memory: object;
   isPlain(): boolean;
   isWaiting(): boolean;
+  /** The open requests of all services' clients, oldest first. */
+  requests(): readonly OpenRequest[];
   answerNotes(sinceMs: number): readonly string[];
   verdict(): RunVerdict | null;
   status(): readonly string[];
@@ -179,6 +182,7 @@ export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
         memory: sim,
         isPlain: () => spec.isPlain?.(sim) ?? false,
         isWaiting: () => spec.isWaiting?.(sim) ?? sim.world.trace.started.length > 0,
+        requests: () => sim.world.trace.requests.list(),
         answerNotes: (sinceMs) => spec.answerNotes?.(sim, sinceMs) ?? [],
         verdict: () => spec.verdict?.(sim) ?? null,
         status: () => spec.status(sim),

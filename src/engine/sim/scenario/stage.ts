@@ -11,6 +11,7 @@ import { costVerb } from "../inspect/cost.ts";
 import { stateVerb } from "../inspect/state-verb.ts";
 import { inspectVerbs } from "../inspect/verbs.ts";
 import { StepWatcher } from "../steps/progress.ts";
+import { waitingVerb } from "../waiting/verb.ts";
 import { castFault, rolesIn } from "../whatif/question.ts";
 import { Trial } from "../whatif/trial.ts";
 import { trialVerbs } from "../whatif/verbs.ts";
@@ -55,6 +56,7 @@ export const generalVerbs: readonly Verb<SessionSim>[] = [
   ...inspectVerbs,
   stateVerb,
   costVerb,
+  waitingVerb,
   ...whyVerbs,
   diagramVerb,
   ...trialVerbs,

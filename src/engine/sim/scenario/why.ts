@@ -3,7 +3,9 @@
  * message is caused by the event in which it was sent, a timer by the one that armed it, and a write
  * by the one that asked for it.
  */
+
 import { EngineError } from "../../base/errors.ts";
+import { waitingLines } from "../waiting/explain.ts";
 import { type CausalLog, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import type { Verb } from "./area.ts";
 import { causeOf, isPeriodic, tokensOf } from "./cause-of.ts";
@@ -36,12 +38,16 @@ export const whyVerbs: readonly Verb<SessionSim>[] = [
     isReading: true,
     run({ world, session }, words) {
       const { causes } = world.trace;
+      const isBare = words.peekAll().length === 0;
       const event = eventNamed(causes, words);
       words.done();
       lookAt(session, event?.number);
       return event === null
         ? ["nothing has happened yet"]
-        : chainLines(causes, event, world.nodeIds());
+        : [
+            ...waitingLines(world, isBare ? null : event.number),
+            ...chainLines(causes, event, world.nodeIds()),
+          ];
     },
   },
   {

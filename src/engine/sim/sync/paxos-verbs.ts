@@ -16,6 +16,7 @@ import { kvPutRequest } from "../paxos/clients.ts";
 import type { PaxosCall } from "../paxos/world.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";
+import { listCall } from "../waiting/follow.ts";
 import { diffDisks } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { delayText } from "../world/trace.ts";
@@ -454,6 +455,7 @@ export function requestOutcomeLines(
   const startMs = scenario.world.nowMs;
   const ended = (): string =>
     `${answerText(scenario, text, call)}${delayText(scenario.world.nowMs - startMs)}`;
+  listCall(scenario.world, text.replace(` at ${call.node}`, ""), call);
   if (isWaiting) {
     scenario.wait(call);
     return [ended()];

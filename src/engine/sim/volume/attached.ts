@@ -2,14 +2,18 @@
  * One simulated NBD client, attached to any node through that node's gateway. Its socket is a queue:
  * a paused node reads it later, and a close arrives behind the requests that were sent before it.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
+import type { VolumeGateway } from "../../volume/attach/gateway.ts";
 import type { IoDone } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import type { NodeWait } from "../world/requests.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";
 import type { VolumeCluster } from "./cluster.ts";
 import { type Io, type IoOutcome, type IoRequest, sectorsOf, toDiskWrite } from "./connection.ts";
+import { ioWaits } from "./waits.ts";
 
 export type AttachedOptions = {
   readonly id: string;
@@ -39,6 +43,7 @@ export class AttachedClient implements GatewayClient {
   private readonly process: VolumeNode | null;
   private readonly writer: WriterHistory = { firstWriteAt: null, leftAt: null };
   private readonly socket: (() => void)[] = [];
+  private gateway: VolumeGateway | null = null;
   private connection: Connection | null = null;
   private isWaiting = false;
   private isPolling = false;
@@ -54,9 +59,8 @@ export class AttachedClient implements GatewayClient {
     options.cluster.act(
       this.node,
       (node) => {
-        this.connection = node
-          .gatewayOf(options.map)
-          .join(this.id, options.host ?? `host-${this.id}`);
+        this.gateway = node.gatewayOf(options.map);
+        this.connection = this.gateway.join(this.id, options.host ?? `host-${this.id}`);
         this.connection.client = this;
         this.pump();
       },
@@ -86,6 +90,13 @@ export class AttachedClient implements GatewayClient {
     this.socket.push(this.prepare(io));
     this.options.cluster.act(this.node, () => this.pump());
     return io;
+  }
+
+  waitsOf(request: IoRequest): NodeWait[] {
+    const { connection, gateway, node } = this;
+    const { cluster, map } = this.options;
+    if (connection === null || gateway === null) return [];
+    return ioWaits({ cluster, node, volume: map.id, gateway, connection }, request);
   }
 
   /** The client stops waiting, and goes on elsewhere. What it has sent stays in the socket. */

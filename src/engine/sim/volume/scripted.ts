@@ -3,6 +3,7 @@
  * `volume.*` trace events that it causes. A request that is answered after its verb has returned
  * appears as a trace event of a later verb.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
@@ -13,6 +14,7 @@ import { type MirrorStatus, ownerStatus } from "../../volume/status.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
 import { reportError } from "../scenario/verbs.ts";
+import { noting, taskWaits, unstartedNote } from "../waiting/follow.ts";
 import { withFoldedTrace } from "../world/fold.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -117,7 +119,14 @@ export class ScriptedVolumes {
     const id = cluster.awakeNode();
     if (!isStarted) return this.shown(() => after(cluster.finish(id, 2 * SETTLE_MS, task)));
     const process = cluster.world.running(id, DAEMON);
-    const ends = cluster.begin(id, task);
+    const note = unstartedNote();
+    const ends = cluster.begin(id, (node) => noting(task(node), note));
+    cluster.world.trace.listRequest({
+      text: label,
+      node: id,
+      isOpen: () => ends.length === 0 && process?.end === null,
+      waits: () => taskWaits(cluster.world, id, note),
+    });
     cluster.world.trace.started.push(() => {
       const [end] = ends;
       if (end === undefined)
@@ -196,6 +205,12 @@ export class ScriptedVolumes {
       ios.some(({ outcome }) => outcome === null)
         ? null
         : ((ios.find(({ outcome }) => outcome?.error) ?? ios.at(-1))?.outcome ?? null);
+    world.trace.listRequest({
+      text: label,
+      node: connection.node,
+      isOpen: () => connection.isAlive && outcomeNow() === null,
+      waits: () => connection.waitsOf(request),
+    });
     const text = (outcome: IoOutcome): string => {
       const { error } = outcome;
       const failure = error === "closed" ? "the connection was closed" : error;

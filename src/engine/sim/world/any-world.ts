@@ -2,11 +2,14 @@
  * The interface of a world for code that controls it without knowing its message types: scenario
  * verbs, seed runs and the crash grid. `World` is the only implementation.
  */
+
 import type { NodeId } from "../../base/ids.ts";
+import type { NodeClock } from "./clocks.ts";
 import type { CrashPoints } from "./crash-points.ts";
 import type { DiskImage } from "./disk.ts";
+import type { FrameLosses } from "./losses.ts";
 import type { Frame, Network } from "./network.ts";
-import type { CrashPoint, DiskFaults, KeptOnCrash, Process } from "./process.ts";
+import type { CrashPoint, DiskFaults, KeptOnCrash, Process, RequestOrigin } from "./process.ts";
 import type { Trace } from "./trace.ts";
 
 export type Violation = { readonly invariant: string; readonly at: number };
@@ -14,9 +17,10 @@ export type Violation = { readonly invariant: string; readonly at: number };
 /** What can be read of a process without knowing its message types. */
 export type AnyProcess = Pick<
   Process<never, never, unknown, unknown>,
-  "id" | "node" | "name" | "timers" | "writes"
+  "id" | "node" | "name" | "timers" | "writes" | "stepCount"
 > & {
   readonly core: object;
+  readonly requests: ReadonlyMap<number, RequestOrigin<unknown>>;
 };
 
 export interface AnyWorld {
@@ -43,7 +47,7 @@ export interface AnyWorld {
   runningOn(id: NodeId): readonly string[];
   /** The live processes of all nodes, oldest first. */
   live(): Iterable<AnyProcess>;
-  node(id: NodeId): { readonly paused: boolean };
+  node(id: NodeId): NodeClock & { readonly paused: boolean };
   diskOf(id: NodeId): DiskImage;
   /** Damages or repairs a disk without the node's knowledge. */
   changeDisk(id: NodeId, change: (disk: DiskImage) => DiskImage): void;
@@ -80,6 +84,7 @@ export interface AnyWorld {
   readonly courier: {
     /** The node that serves the log's register (signed head) to all. If null, each node uses its own. */
     readonly registerNode: NodeId | null;
+    readonly losses: FrameLosses;
     /** Frames in flight, oldest first, then the held ones (without a time). */
     frames(): { frame: Frame; atMs: number | null }[];
     /** Removes a frame that is in flight or held. */

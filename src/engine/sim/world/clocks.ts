@@ -6,7 +6,7 @@ import { leaseClock } from "../../base/clock.ts";
 import type { Agenda } from "./agenda.ts";
 import type { AgendaItem, Process, SimNode } from "./process.ts";
 
-type NodeClock = Pick<
+export type NodeClock = Pick<
   SimNode<never, never, never, never>,
   "clockRate" | "suspendedAtMs" | "sleptMs"
 >;

@@ -9,6 +9,7 @@ import { invariant, unreachable } from "../../base/invariant.ts";
 import type { Prng } from "../../base/prng.ts";
 import { MESSAGE_BYTES_MAX } from "../../wire/sealed.ts";
 import type { Agenda, AgendaEntry } from "./agenda.ts";
+import { FrameLosses } from "./losses.ts";
 import type { Frame, FrameFate, Network } from "./network.ts";
 import {
   type AgendaItem,
@@ -58,6 +59,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
   /** The frames in flight by number, in the order in which they were sent. */
   private readonly inFlight = new Map<number, AgendaEntry<AgendaItem<In, Ans>>>();
   private readonly router: Router;
+  readonly losses = new FrameLosses();
   private lastFrameId = 0;
   /** The node that serves the log's register (signed head) to all. If null, each node uses its own. */
   registerNode: NodeId | null = null;
@@ -192,6 +194,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
     this.host.network.remember(frame);
     this.host.trace.foldBytes(frame.bytes);
     if (this.host.trace.recording) {
+      this.losses.arrived(frame);
       this.host.trace.recordAsCause(this.lineOf(frame));
       this.host.trace.watcher?.carry(this.bodyOf(frame));
     }
@@ -240,6 +243,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
 
   private transmit(client: Process<In, Ans, Send, Reply>, frame: Frame): void {
     invariant(frame.bytes.length <= MESSAGE_BYTES_MAX, "a message fits into one frame of a link");
+    if (this.host.trace.recording) this.losses.sent(frame);
     const fate: FrameFate = this.router.drops(frame)
       ? { fate: "lost" }
       : this.host.network.route(frame, this.host.rng, this.host.agenda.nowMs);

@@ -6,6 +6,7 @@
 import type { ErrorCode } from "../../base/errors.ts";
 import { CausalLog, type LineKind } from "./causes.ts";
 import type { Frame } from "./network.ts";
+import { type OpenRequest, OpenRequests } from "./requests.ts";
 
 /** The status of a verb that did not succeed. The real command would exit with this code. */
 export type VerbFailure = { readonly code: ErrorCode; readonly message: string };
@@ -57,6 +58,7 @@ export class Trace {
   readonly causes: CausalLog;
   /** Pollers for the requests sent with `start`. Each returns its answer, or null while it is pending. */
   started: (() => string | null)[] = [];
+  readonly requests = new OpenRequests();
   /** The first failure during the present verb: its own, or that of a request which was started earlier. */
   failure: VerbFailure | null = null;
   watcher: ReplayWatcher | null = null;
@@ -88,6 +90,11 @@ export class Trace {
     if (this.lines.length <= TRACE_LINES_MAX) return;
     this.kinds.splice(0, TRACE_LINES_MAX / 2);
     this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;
+  }
+
+  /** Lists a client's request, which the newest event has made, until it is answered. */
+  listRequest(request: Omit<OpenRequest, "event">): void {
+    if (this.recording) this.requests.add({ ...request, event: this.causes.last });
   }
 
   /** Records the responses that have arrived for started requests. */

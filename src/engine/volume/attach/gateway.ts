@@ -3,8 +3,10 @@
  * requests to the owner, keeps each write until it is flushed, and sends what is missing to the next
  * owner, so a client sees only a pause. Hot path.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { newSendWindow, recordAck, windowBytes } from "../../base/progress.ts";
+import type { Wait } from "../../base/waits.ts";
 import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Disk, IoError } from "../disk.ts";
 import { SHARED_COUNTER } from "../lanes.ts";
@@ -125,6 +127,18 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
     if (limits.onOutage === "error") this.expire(this.clockMs);
     this.relieve();
+  }
+
+  /** What a request waits for at this node. Null stands for a connection that is joining. */
+  waitOf(request: TrackedRequest | null): Wait {
+    const { stream, owner, aloneMs } = this.uplink;
+    const { onOutage, requestMs } = this.node.host.limits;
+    const isSent = request === null || request.stream === stream?.id;
+    const reason = stream === null ? "owner" : isSent ? "owner-answer" : "send-window";
+    if (request === null || onOutage === "wait") return { reason, from: [owner], leftMs: null };
+    const ownMs = request.sinceMs + 2 * requestMs - this.clockMs;
+    const leftMs = stream === null ? Math.min(ownMs, requestMs - aloneMs) : ownMs;
+    return { reason, from: [owner], leftMs };
   }
 
   unansweredWrites(): number {

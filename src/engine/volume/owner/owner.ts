@@ -48,7 +48,7 @@ export class Owner {
   readonly views: LayerViews;
   readonly writes: OwnerWrites;
   readonly cleanup: LayerCleanup;
-  private readonly answers: PendingReplies;
+  readonly answers: PendingReplies;
   private readonly changes: MapChanges;
   private readonly pacing: SlowMirrorDetector;
   private readonly thinLinks: SlowLinkDetector;

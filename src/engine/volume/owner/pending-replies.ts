@@ -52,6 +52,11 @@ export class PendingReplies {
     }
   }
 
+  /** The weakest condition for which a request waits with this transaction. */
+  conditionOf(seq: number): ReplyCondition {
+    return NEEDS.find((need) => this.waiting[need].some((each) => each.seq === seq)) ?? "lease";
+  }
+
   expire(nowMs: number): void {
     for (const need of NEEDS)
       this.fail(need, "EIO", ({ sinceMs }) => isOverdue(this.owner, sinceMs, nowMs));
@@ -68,7 +73,8 @@ export class PendingReplies {
     for (const { done } of failed) done(error);
   }
 
-  private reached(need: ReplyCondition): number {
+  /** The newest transaction that meets a condition. */
+  reached(need: ReplyCondition): number {
     if (need === "lease") return Number.POSITIVE_INFINITY;
     return this.owner.spreadQuorumOf(need === "applied" ? appliedOf : durableOf);
   }
@@ -81,9 +87,10 @@ export class PendingReplies {
   }
 }
 
+/** When a request times out, if the volume stays as it is. */
+export const deadlineMsOf = ({ suspendedMs, host }: OwnerState, sinceMs: number): number =>
+  Math.min(sinceMs, suspendedMs ?? sinceMs) + host.limits.requestMs;
+
 /** Whether a request has timed out. Once a volume has been suspended that long, new requests fail at once. */
-export const isOverdue = (
-  { suspendedMs, host }: OwnerState,
-  sinceMs: number,
-  nowMs: number,
-): boolean => nowMs - Math.min(sinceMs, suspendedMs ?? sinceMs) >= host.limits.requestMs;
+export const isOverdue = (owner: OwnerState, sinceMs: number, nowMs: number): boolean =>
+  nowMs >= deadlineMsOf(owner, sinceMs);

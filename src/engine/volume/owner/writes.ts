@@ -7,7 +7,7 @@
 import { windowBytes } from "../../base/progress.ts";
 import type { LayerTree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type BlockRun, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
-import type { IoError, Write } from "../disk.ts";
+import type { Client, IoError, Write } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
 import { encodeTreeBlocks } from "../layers/record.ts";
 import { areaStart } from "../layers/tree.ts";
@@ -21,6 +21,9 @@ import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";
 import { txnCost, type WindowShare } from "./window.ts";
 
+/** Why a write is not admitted yet. `waits.ts` says who can end that. */
+type Obstacle = "mirrors" | "window" | "far-ahead" | "mirror-behind" | "space" | "origin" | "edges";
+
 type Waiting = {
   readonly share: WindowShare;
   readonly write: Write;
@@ -30,6 +33,7 @@ type Waiting = {
    */
   readonly isWanted: (() => boolean) | null;
   readonly sinceMs: number;
+  obstacle: Obstacle;
   /** The state of the read-modify-write of partial blocks. An overlapping write restarts it. */
   edges: "unread" | "reading" | "overtaken" | "merged" | "failed";
   /** The state of a clone's query whether its origin has data in a trimmed range. If not, the trim is skipped. */
@@ -69,6 +73,11 @@ export class OwnerWrites {
     return this.waiting.length > 0;
   }
 
+  /** Why this client's waiting write was not admitted at the last attempt. */
+  obstacleOf(client: Client): Obstacle {
+    return this.waiting.find(({ share }) => share.client === client)?.obstacle ?? "mirrors";
+  }
+
   /** Whether long writes are allowed. Short ones share a busy window better, and fit a full disk's small journal. */
   takesLongOnes(): boolean {
     const { window, peers, host } = this.owner;
@@ -86,6 +95,7 @@ export class OwnerWrites {
       write,
       isWanted,
       sinceMs: this.owner.host.monotonicMs(),
+      obstacle: "mirrors",
       edges: hasEdges ? "unread" : "merged",
       origin: write.kind === HOLE && isWanted === null ? "unasked" : "asked",
     };
@@ -147,19 +157,20 @@ export class OwnerWrites {
     const bytes = txnCost(write.count, write.body);
     const roomBytes = owner.quorumOf(freeBytesOfPeer);
     if (entry.isWanted?.() === false) return fail(write, "EPERM");
-    if (owner.phase !== "active" || roomBytes < 0) return false;
-    if (!this.record(share) || !window.fits(share, bytes)) return false;
-    if (this.isFarAhead()) return false;
-    for (const peer of owner.peers) if (peer.isBehind && peer.holds) return false;
+    if (owner.phase !== "active" || roomBytes < 0) return hold(entry, "mirrors");
+    if (!this.record(share) || !window.fits(share, bytes)) return hold(entry, "window");
+    if (this.isFarAhead()) return hold(entry, "far-ahead");
+    for (const peer of owner.peers)
+      if (peer.isBehind && peer.holds) return hold(entry, "mirror-behind");
     if (write.kind !== HOLE && !this.hasSpace(entry, bytes, roomBytes)) {
       const isStuck = owner.quorumOf((peer) => (peer.isFull ? -1 : 0)) < 0;
-      return (window.count === 0 || isStuck) && fail(write, "ENOSPC");
+      return window.count === 0 || isStuck ? fail(write, "ENOSPC") : hold(entry, "space");
     }
     if (entry.origin === "unasked" && this.parts.views.needsOrigin(write)) this.askOrigin(entry);
-    if (entry.origin === "asking") return false;
+    if (entry.origin === "asking") return hold(entry, "origin");
     if (entry.edges === "unread") this.readEdges(entry);
     if (entry.edges === "failed") return fail(write, "EIO");
-    if (entry.edges !== "merged") return false;
+    if (entry.edges !== "merged") return hold(entry, "edges");
     this.admit(entry, this.needOf(write, roomBytes));
     return true;
   }
@@ -270,6 +281,11 @@ export class OwnerWrites {
     }
     hasReturned = true;
   }
+}
+
+function hold(entry: Waiting, obstacle: Obstacle): false {
+  entry.obstacle = obstacle;
+  return false;
 }
 
 function fail({ done }: Write, error: IoError): true {

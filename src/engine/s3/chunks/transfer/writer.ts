@@ -8,8 +8,9 @@ import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { adaptiveTimeout } from "../../../base/progress.ts";
+import type { Wait } from "../../../base/waits.ts";
 import { waitAtMost } from "../../../host/host.ts";
-import { Future, type Task, until } from "../../../host/task.ts";
+import { Future, type Task, until, type Waiter } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
 import { type Chunk, type ChunkId, chunkName } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES, finishBlock } from "../blocks.ts";
@@ -53,6 +54,7 @@ type Target = {
   pending: number; // blocks that the store has not answered
   /** How long the upload has waited for this store after enough others had answered. */
   laggedMs: number;
+  lastCall: Waiter | null; // the request with its newest block
   failure: string | null; // why the store was dropped
 };
 
@@ -97,6 +99,7 @@ export class ChunkWriter {
       pace: paces.of(node),
       pending: 0,
       laggedMs: 0,
+      lastCall: null,
       failure: null,
     }));
     for (const target of this.targets) if (this.isSkipped(target)) this.dropSlow(target);
@@ -138,6 +141,18 @@ export class ChunkWriter {
     }
     invariant(holders.length >= this.ackCount, "a finished chunk has enough durable copies");
     return { ...chunk, holders };
+  }
+
+  /** Names the stores that owe an acknowledgement. */
+  wait(): Wait {
+    const owing = this.live().filter(({ pending }) => pending > 0);
+    const timesMs = owing.flatMap(({ lastCall }) => lastCall?.wait()?.leftMs ?? []);
+    return {
+      reason: "chunk-copies",
+      subject: `${chunkName(this.id)} on ${this.ackCount} nodes`,
+      from: owing.map(({ node }) => node),
+      leftMs: timesMs.length === 0 ? null : Math.max(...timesMs),
+    };
   }
 
   abandon(): void {
@@ -196,6 +211,7 @@ export class ChunkWriter {
     for (const target of live) {
       target.pending++;
       const call = this.deps.call(target.node, { kind: "chunk.write", id, index, isLast, block });
+      target.lastCall = call;
       call.onDone(() => {
         const answer = call.result();
         target.pending--;
@@ -248,6 +264,7 @@ export class ChunkWriter {
       const behind = live.filter(({ pending }) => pending > limit);
       if (behind.length === 0) return;
       this.changed = new Future();
+      this.changed.awaits = this;
       if (
         live.length - behind.length < ackCount ||
         behind.some(({ node }) => node === this.requiredTarget)

@@ -19,6 +19,9 @@ export type SessionRequest = VolumeMessageOf<
 /** A client request that has not started. `arrival` orders the requests of all sessions. */
 export type QueuedRequest = { readonly message: SessionRequest; readonly arrival: number };
 
+/** A request that has started. `seq` is the transaction that its answer waits for, once that is known. */
+type StartedRequest = { readonly message: SessionRequest; readonly sinceMs: number; seq: number };
+
 export type IoResult = {
   readonly error: IoError | null;
   readonly stamp: Stamp;
@@ -59,6 +62,8 @@ export class ClientSession implements Client {
   readonly host: string; // the address that the client connects from
   readonly disk: Disk;
   readonly queue: QueuedRequest[] = []; // requests that have not started, oldest first
+  /** The requests that have started and have no answer, by the gateway's numbers. */
+  readonly started = new Map<number, StartedRequest>();
   /** Whether the gateway has announced this as a plain connection, of which only one may write. */
   isPlain = false;
   /** The write that waits for admission. */
@@ -123,7 +128,9 @@ export class ClientSession implements Client {
     const { owner } = this.options;
     const { request } = message;
     const sinceMs = owner.host.monotonicMs();
+    this.started.set(request, { message, sinceMs, seq: owner.window.newest });
     const answer = (result: IoResult): void => {
+      this.started.delete(request);
       this.isStalled ||= result.error === "EIO" && isOutage(owner, sinceMs);
       if (!this.isStalled) this.options.answer(request, result);
     };
@@ -161,6 +168,8 @@ export class ClientSession implements Client {
     const onAdmitted = (): void => {
       if (seq >= 0) return;
       seq = owner.window.newest;
+      const started = this.started.get(message.request);
+      if (started !== undefined) started.seq = seq;
       wrote();
     };
     const done = (error: IoError | null): void => {

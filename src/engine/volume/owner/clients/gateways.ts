@@ -93,6 +93,11 @@ export class Gateways {
     return lastSeqByOthers(this.writers, this.owner.host.self);
   }
 
+  /** The gateways that are still resending their open requests. */
+  resuming(): NodeId[] {
+    return [...this.known].flatMap(([node, { isResuming }]) => (isResuming ? [node] : []));
+  }
+
   /** Opens the streams that were requested during the takeover, now that the epoch is active. */
   activate(): void {
     // Each gateway may bring lost writes, so none is served before all have a stream.
