@@ -374,6 +374,7 @@ describe("help and completion come from the tables", () => {
       "stale",
       "stamp",
       "start",
+      "state",
       "states",
       "status",
     ]);
