@@ -101,6 +101,18 @@ test.each([2, 3])("a watch is canceled if a full disk kept no value, in format %
   expect(got).toMatchObject([{ isCanceled: true, compacted: 3 }]);
 });
 
+test("a compaction succeeds on a full disk, although the last write has done its work", () => {
+  const { bench } = sim(3);
+  bench.term.isTight = true;
+  for (const value of ["1", "2"]) bench.run(put("a", value));
+  const { revision } = bench.source.state;
+  for (const each of [revision, revision - 1])
+    expect(bench.run({ kind: "compact", revision: each })).toMatchObject({ kind: "done" });
+  expect(bench.source.state.compacted).toBe(revision);
+  bench.term.isTight = false;
+  expect(bench.run({ kind: "compact", revision })).toMatchObject({ fault: "compacted" });
+});
+
 test.each([125, 4_500])("a compaction at a delete of %d keys erases their values", (count) => {
   const { bench, compact, sweepAfter } = sim(3);
   fill(bench, count);

@@ -136,7 +136,7 @@ function reportText(
   const margins = quorums.map(({ name, margin }) =>
     name === LOG_PRIMARY && margin === 0 && successors.length > 0
       ? `${name} 1 (${successors.join(" or ")} takes over)`
-      : `${name} ${unsure.includes(name) ? "unknown" : margin < 0 ? "lost" : margin}`,
+      : `${name} ${unsure.includes(name) ? "unknown" : margin < 0 ? "none (too few work already)" : margin}`,
   );
   const limits = memory.map(
     (each) =>

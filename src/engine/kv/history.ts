@@ -73,7 +73,9 @@ export function retainForWatches(draft: ProposalDraft, revision: number): void {
 
 export function compactHistory(draft: ProposalDraft, revision: number): KvResult {
   const { state } = draft;
-  if (revision <= state.compacted && state.compacted > 0) throw new KvFault("compacted");
+  // On a nearly full disk every write compacts. That must not fail the script which comes to free space.
+  const isRepeated = revision <= state.compacted && state.compacted > 0;
+  if (isRepeated && !draft.term.isTight) throw new KvFault("compacted");
   if (revision > state.revision) throw new KvFault("future-revision");
   retainForWatches(draft, state.compacted);
   if (revision > state.compacted)
