@@ -90,9 +90,7 @@ export class UpBench implements AsyncDisposable {
   }
 
   /** Starts `up` on this bench's data folder and waits for its ready line. */
-  async up(
-    ...words: string[]
-  ): Promise<{
+  async up(...words: string[]): Promise<{
     child: Bun.Subprocess<"pipe", "pipe", "pipe">;
     ready: Ready;
     line: string;
