@@ -16,6 +16,7 @@ import { versionCommand } from "./cli/version.ts";
 import { demo } from "./demo/demo.ts";
 import { dfCommand } from "./df.ts";
 import { doctor } from "./doctor/doctor.ts";
+import { waitingCommand } from "./doctor/waiting.ts";
 import { kvCommands } from "./kv/kv.ts";
 import { lockCommand } from "./kv/lock.ts";
 import { tokenCommands } from "./kv/token.ts";
@@ -67,6 +68,7 @@ export const registry: readonly CommandSpec[] = [
   ...kvCommands,
   ...paxosCommands,
   ...syncCommands,
+  waitingCommand,
   lockCommand,
   ...tokenCommands,
   ...s3Commands,

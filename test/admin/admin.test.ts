@@ -47,6 +47,7 @@ test("each token reaches its own routes and no others", async () => {
     ["GET /metrics/../kv/key", "admin"],
     ["GET /s3/access", "admin"],
     ["GET /s3/keys", "admin"],
+    ["GET /waiting", "admin"],
     ["GET /store/rows", "admin"],
     ["GET /sync/trace", "admin"],
     ["GET /volumes/disk/txns", "admin"],

@@ -1,8 +1,12 @@
 /** `waiting` is checked by experiment: what a reason names is all that its request needs to advance. */
+
 import { expect, test } from "bun:test";
 import fc from "fast-check";
+import type { NodeId } from "../../src/engine/base/ids.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
+import type { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import type { RunningSim } from "../../src/engine/sim/scenario/area.ts";
+import type { VolumeSim } from "../../src/engine/sim/volume/scripted.ts";
 import {
   type Explanation,
   explainOwnWork,
@@ -10,6 +14,7 @@ import {
   explanationLine,
 } from "../../src/engine/sim/waiting/explain.ts";
 import type { Whereabouts } from "../../src/engine/sim/waiting/whereabouts.ts";
+import { listVolumeWaits } from "../../src/engine/volume/waits.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { InMemory } from "./in-memory.ts";
@@ -158,6 +163,29 @@ test("`why` begins with the reason of an open request, with and without its numb
   expect(session.say("waiting")).toEqual(["nothing waits"]);
   session.say("undo 2");
   expect(session.say("waiting write")).toEqual([line]);
+});
+
+test("a node lists the transfers that wait for chunk stores, and forgets them afterwards", async () => {
+  const story =
+    "put o 20000; hold chunk.ack; hold chunk.block; put x 20000 via=c start; get o via=c start";
+  const session = new InMemory(`${await worldLineOf("table-four")}; ${story}; run 200ms`);
+  const node = (session.scenario.open!.memory as S3Sim).cluster.nodeAt("c" as NodeId)!;
+  const listed = (): Set<string> =>
+    new Set(node.lane.mover.waits().map(({ request, wait }) => `${request} ${wait.reason}`));
+  expect(listed()).toEqual(new Set(["S3 upload chunk-copies", "S3 read chunk-block"]));
+  session.say("release; run 1s");
+  expect(listed().size).toBe(0);
+});
+
+test("an owner lists the requests of other nodes' clients, and a gateway names the owner", async () => {
+  const story = "write v via=b; hold volume.ack; write v via=b start; run 50ms";
+  const session = new InMemory(`${await worldLineOf("volume-three")}; ${story}`);
+  const { cluster } = (session.scenario.open!.memory as VolumeSim).scenario;
+  const listed = (id: string): string[] =>
+    listVolumeWaits(cluster.nodeOf(id as NodeId)!).map(({ wait }) => `${wait.reason} ${wait.from}`);
+  expect([listed("a"), listed("b")]).toEqual([["applied b,c"], ["owner-answer a"]]);
+  session.say("release; run");
+  expect([listed("a"), listed("b")]).toEqual([[], []]);
 });
 
 test("a request gives up when its line says so", async () => {

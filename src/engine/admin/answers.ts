@@ -279,7 +279,19 @@ const startReport = {
 };
 export type StartReport = SentJson<typeof startReport>;
 
+/** A request that waits. `text` says in words what `reason`, `from` and `leftMs` hold. */
+export const waitSchema = {
+  request: text,
+  waitedMs: orNull(number),
+  reason: text,
+  from: texts,
+  leftMs: orNull(number),
+  text,
+};
+
 export const machineSchema = {
+  /** The requests that have waited long, without their keys. A node of 0.8.0 lists none. */
+  waiting: optional(list(waitSchema)),
   // The node's wall clock when the request arrived and when it answered, as in NTP.
   receivedMs: number,
   answeredMs: number,

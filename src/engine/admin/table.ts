@@ -39,6 +39,7 @@ import {
   transactionSchema,
   trimSchema,
   volumeSchema,
+  waitSchema,
 } from "./answers.ts";
 
 export type RouteSpec = {
@@ -141,6 +142,10 @@ export const ROUTES = {
   },
   "POST /unfinished/abandon-imports": { body: {}, answer: { abandoned: uint } },
   "GET /doctor": { ...REPORT, answer: machineSchema },
+  "GET /waiting": {
+    hasHead: true,
+    answer: { requests: list({ ...waitSchema, key: orNull(text) }), isPartial: flag },
+  },
   "GET /overview": { ...REPORT, answer: overviewSchema },
   "GET /overview/findings": {
     ...REPORT,

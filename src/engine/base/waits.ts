@@ -174,6 +174,7 @@ const REASONS = {
   "owner-lease": { text: "the owner's lease", messages: [...MIRROR_ACKS, "volume.ping"] },
   applied: { text: "a quorum of mirrors to apply transaction %", messages: MIRROR_ACKS },
   durable: { text: "a quorum of mirrors to flush transaction %", messages: MIRROR_ACKS },
+  "chunk-block": { text: "block %", messages: ["chunk.block", "chunk.read"] },
   "chunk-copies": { text: "copies of chunk %", messages: ["chunk.ack", "chunk.write"] },
 } as const satisfies Record<string, Reason>;
 
@@ -197,10 +198,18 @@ export type Wait = {
 export type OpenWait = {
   readonly id: number | null;
   readonly request: string;
-  /** The key or volume that the request names. */
-  readonly name?: string | undefined;
   readonly wait: Wait;
 };
+
+/** A row of a real node's list. `waitedMs` is null if the node does not know when the request came. */
+export type ListedWait = Omit<OpenWait, "id"> & {
+  /** The key that the request names, which only an administrator may see. */
+  readonly key?: Uint8Array | undefined;
+  readonly waitedMs: number | null;
+};
+
+/** A node lists at most this many requests, and reads no more from any one of its parts. */
+export const LISTED_WAITS_MAX = 100;
 
 const reasonOf = ({ reason }: Pick<Wait, "reason">): Reason => REASONS[reason];
 
@@ -219,7 +228,8 @@ export function waitText(wait: Wait, sources: readonly string[] = wait.from): st
 
 function timeoutText(wait: Wait): string {
   if (wait.leftMs === null) return "";
-  const leftMs = Math.max(0, Math.round(wait.leftMs));
-  const left = leftMs < 1_000 ? `${leftMs}ms` : `${Math.round(leftMs / 100) / 10}s`;
-  return `; ${isWaitFinal(wait) ? "gives up" : "stops waiting for that"} in ${left}`;
+  return `; ${isWaitFinal(wait) ? "gives up" : "stops waiting for that"} in ${timeSpanText(wait.leftMs)}`;
 }
+
+export const timeSpanText = (ms: number): string =>
+  ms < 1_000 ? `${Math.max(0, Math.round(ms))}ms` : `${Math.round(ms / 100) / 10}s`;

@@ -9,6 +9,7 @@ import type { Clocks, Core, Db, Effect, EventBody } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
+import { LISTED_WAITS_MAX, type ListedWait } from "../base/waits.ts";
 import { afterRest } from "../os/beat.ts";
 import { monotonicMs } from "../os/clock.ts";
 import { afterNextTick, atTickEnd } from "../os/tick.ts";
@@ -71,6 +72,8 @@ export type Driver<Request, Reply> = {
    * answer comes, and NOT_READY or the halt's code once the driver has ended.
    */
   request(from: NodeId, body: Request, timeoutMs?: number): Promise<Reply>;
+  /** What the core's open requests wait for. */
+  waits(): ListedWait[];
   /** Halts the driver as if its core had asked to. */
   halt(code: ErrorCode, detail: string): void;
   /** Stops at once; resolves when the writes in flight have ended. Requests still open are rejected. */
@@ -83,6 +86,7 @@ type QueuedEvent<Request, Answer> = EventBody<Request, Answer> &
   Pick<Clocks, "timeMs"> & { monotonicMs: number; more?: boolean };
 type Waiter<Request, Reply> = {
   readonly body: Request;
+  readonly sinceMs: number;
   readonly untilMs: number;
   resolve(body: Reply): void;
   reject(error: EngineError): void;
@@ -180,9 +184,11 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       );
     const { promise, resolve, reject } = Promise.withResolvers<Reply>();
     const id = ++this.lastRequestId;
+    const sinceMs = monotonicMs();
     this.waiters.set(id, {
       body,
-      untilMs: monotonicMs() + this.requestMs + (timeoutMs ?? 0),
+      sinceMs,
+      untilMs: sinceMs + this.requestMs + (timeoutMs ?? 0),
       resolve,
       reject,
     });
@@ -200,6 +206,22 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     if (this.joins(body)) this.join(event);
     else this.push(event);
     return promise;
+  }
+
+  waits(): ListedWait[] {
+    const nowMs = monotonicMs();
+    const open = Iterator.from(this.core.waits?.(nowMs) ?? []).take(LISTED_WAITS_MAX + 1);
+    return Array.from(open, ({ id, request, wait }) => {
+      const waiter = this.waiters.get(id ?? 0);
+      // A core forgets the body of a request that it has evaluated.
+      const { kind = request, key } = (waiter?.body ?? {}) as { kind?: string; key?: unknown };
+      return {
+        request: kind,
+        key: key instanceof Uint8Array ? key : undefined,
+        waitedMs: waiter === undefined ? null : nowMs - waiter.sinceMs,
+        wait,
+      };
+    });
   }
 
   halt(code: ErrorCode, detail: string): void {

@@ -1,7 +1,6 @@
 /**
  * Says what each request at a replica waits for. It only reads the queues of `clients.ts`.
  */
-import { lenientText } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { OpenWait, Wait } from "../base/waits.ts";
 import type { WireRequest } from "../wire/messages.ts";
@@ -24,7 +23,6 @@ export function* paxosWaits(state: PaxosState, monotonicMs: number): Generator<O
   const open = (call: AwaitedCall, body: WireRequest | null, obstacle: Obstacle): OpenWait => ({
     id: call.id,
     request: body?.kind ?? "write",
-    name: body !== null && "key" in body ? keyText(body.key) : undefined,
     wait: { ...obstacle, leftMs: expiryMs(call) - monotonicMs },
   });
   for (const read of clients.due)
@@ -50,9 +48,6 @@ export function* paxosWaits(state: PaxosState, monotonicMs: number): Generator<O
         : { reason: "forward-window", from: [leader] };
   for (const command of clients.queue) yield open(command, command.body, queued);
 }
-
-const keyText = (key: unknown): string | undefined =>
-  key instanceof Uint8Array ? lenientText(key) : undefined;
 
 const leaderOf = ({ leader }: PaxosState): NodeId[] => (leader === null ? [] : [leader]);
 

@@ -9,6 +9,7 @@ import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../../ass
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
+import type { ListedWait } from "../../base/waits.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
@@ -223,6 +224,11 @@ export class LogHost {
     const { core } = this;
     this.core = null;
     await core?.close();
+  }
+
+  /** What the open adds wait for. */
+  waits(): ListedWait[] {
+    return this.core?.waits() ?? [];
   }
 
   /** Starts whichever of the core and the merge loop is not running. */

@@ -69,7 +69,7 @@ const STUCK_MS = 4_000;
 const LAST_COMMIT_MS = 2_000;
 
 export type Replica = ReplicaView &
-  Pick<Driver<WireRequest, Answer>, "request" | "ended" | "close"> & {
+  Pick<Driver<WireRequest, Answer>, "request" | "waits" | "ended" | "close"> & {
     /** Sends a request on behalf of this node's own clients. */
     readonly ask: CallReplica;
     readonly birth: Uint8Array;
@@ -159,6 +159,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     ask: (body, timeoutMs) => request(CLIENT, body, timeoutMs),
     birth: paxos.birth,
     ended: driver.ended,
+    waits: () => driver.waits(),
     handles: core.handles,
     chosen: (work) => {
       applied.mustBeOpen();

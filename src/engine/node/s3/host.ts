@@ -7,13 +7,14 @@ import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import type { ListedWait } from "../../base/waits.ts";
 import { fingerprintAnswer } from "../../calls/fingerprint.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import { advertisedUrl } from "../../config/security-config.ts";
 import { webhooksFromVariables } from "../../config/webhook-config.ts";
 import type { Host } from "../../host/host.ts";
-import { futureOf, spawn, toPromise } from "../../host/task.ts";
+import { Future, futureOf, spawn, toPromise } from "../../host/task.ts";
 import type { LogAccess } from "../../http/access.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
@@ -302,6 +303,12 @@ export class S3Host {
       ...s3Metrics(table, gateway, server !== null, this.hooks.health().ready),
       ...this.backlog.metrics(),
     ];
+  }
+
+  /** What the transfers of this thread and of each worker wait for. */
+  waits(): Future<ListedWait[]>[] {
+    const own = new Future<ListedWait[]>().resolve(this.table?.mover.waits() ?? []);
+    return [own, ...(this.lanes?.waits() ?? [])];
   }
 
   /** Whether the member's chunk store did not answer its last ping. */

@@ -3,6 +3,7 @@
  * worker numbers its requests, and all calls about a request carry that number.
  */
 
+import type { ListedWait } from "../../base/waits.ts";
 import type {
   IngestedBody,
   IngestPlan,
@@ -66,6 +67,7 @@ export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
   /** Starts the chunk store. It must be called before any job. */
   openChunks(traffic: IoByteCounts): void;
   closeChunks(): void;
+  waits(): ListedWait[];
   /** Serves a client. Resolves to null when it disconnects, or to the client if it returns to the main thread. */
   serve(client: S3Client): Promise<S3Client | null>;
   /** Closes the worker's client connections. Requests in progress get `graceMs` to finish. */

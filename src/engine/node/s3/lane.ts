@@ -122,6 +122,7 @@ export class S3Lane {
           downloads: new TransitBudget(deps, limits.downloads, backlog),
         };
       },
+      waits: () => this.chunks?.lane.mover.waits() ?? [],
       closeChunks: () => this.chunks?.deps.close(),
       serve: (client) => {
         limitUnsentBytes(client, UNSENT_BYTES_MAX);

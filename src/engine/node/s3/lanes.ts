@@ -3,10 +3,13 @@
  * its requests are small. Other clients, peer links and jobs go to the least loaded worker, which sends
  * request heads back to the gateway on the main thread.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import type { ListedWait } from "../../base/waits.ts";
 import type { Pipe } from "../../host/pipe.ts";
+import type { Future } from "../../host/task.ts";
 import { toPromise } from "../../host/task.ts";
 import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import type { LaneJobs, ResponseHead } from "../../s3/api/data/plans.ts";
@@ -94,6 +97,11 @@ export class S3Lanes implements LaneJobs {
     this.give("jobs", ({ pipe }) =>
       toPromise(pipe.call("parseList", root, body)).then(unwrapS3Outcome),
     );
+
+  /** Asks each worker what its transfers wait for. */
+  waits(): Future<ListedWait[]>[] {
+    return this.joined.map(({ pipe }) => pipe.call("waits"));
+  }
 
   /** Closes the chunk stores. No block is acknowledged afterwards. */
   closeChunks(): void {

@@ -6,6 +6,7 @@
 import { answerVolumeCall, type VolumeCall } from "../../admin/volumes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { ListedWait } from "../../base/waits.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import type { Task } from "../../host/task.ts";
@@ -15,6 +16,7 @@ import type { MemberLayout } from "../../volume/host.ts";
 import { LaneContext } from "../../volume/lanes.ts";
 import type { TokenVerdict } from "../../volume/nbd/handshake.ts";
 import { VolumeNode } from "../../volume/node.ts";
+import { listVolumeWaits } from "../../volume/waits.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import type { LaneHostOptions } from "../host/host.ts";
@@ -42,6 +44,7 @@ export type VolumeLaneCalls = {
   lost(peer: NodeId): void;
   answer(call: VolumeCall): object;
   metrics(): Metric[];
+  waits(): ListedWait[];
   deleteLeftSnapshots(only: string | null): Task;
   /** Gives each volume that this node owns to another clean mirror, if it has one. */
   handOver(): Task;
@@ -95,6 +98,7 @@ export class VolumeLane {
         void (open().host.isOver || open().node.takePassed(from, message)),
       lost: (peer) => void (open().host.isOver || open().node.lost(peer)),
       answer: (call) => answerVolumeCall(open().node, call),
+      waits: () => listVolumeWaits(open().node),
       metrics: () => volumeMetrics(open().node),
       deleteLeftSnapshots: (only) =>
         deleteOrphanSnapshots(open().node, function* (hold, taker) {

@@ -11,6 +11,7 @@ import type { AnswerTo } from "../../admin/table.ts";
 import { type VolumeCall, volumeTimeoutMs } from "../../admin/volumes.ts";
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { ListedWait } from "../../base/waits.ts";
 import { fingerprintOf } from "../../calls/fingerprint.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import type { Pipe } from "../../host/pipe.ts";
@@ -156,6 +157,11 @@ export class Volumes {
       byName.set(each.name, { ...each, samples });
     }
     return [gauge("cairn_nbd_connections", "Open NBD connections.", count), ...byName.values()];
+  }
+
+  /** Asks each worker what its requests wait for. */
+  waits(): Future<ListedWait[]>[] {
+    return Array.from(this.opened.values(), ({ pipe }) => pipe.call("waits"));
   }
 
   /** Deletes the volume snapshots of the backups that `isLeft` reports as ended. `only` selects one backup's ID. */

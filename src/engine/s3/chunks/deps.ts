@@ -7,6 +7,7 @@
 import type { WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Wait } from "../../base/waits.ts";
 import type { Topology } from "../../base/zones.ts";
 import type { DataDisk } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
@@ -190,11 +191,15 @@ export type CachedBlocks = {
   readCached(id: ChunkId, index: number, length: number): Uint8Array | null;
 };
 
+/** A transfer that waits for chunk stores. */
+export type WaitingTransfer = { readonly request: string; readonly sinceMs: number; wait(): Wait };
+
 /** The state that all chunk writers and readers of one thread share. */
 export type TransferContext = {
   readonly deps: MoverDeps;
   readonly router: ChunkRouter;
   readonly paces: StoreSpeeds;
+  readonly waiting: Set<WaitingTransfer>;
   /** The queue in which uploads take turns once their links are congested. */
   readonly uploads: TransferQueue;
   readonly spare: BlockPool;

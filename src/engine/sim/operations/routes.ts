@@ -24,6 +24,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
   })),
   exposedFiles: [],
   openPorts: [],
+  waiting: undefined,
   hasTls: false,
   hasLogToken: false,
   allowsPlainNbd: false,

@@ -17,7 +17,10 @@ export const waitingVerb: Verb<ScenarioSim> = {
     "say what each open request, merge step and store sync waits for, from whom, where that message or flush is, and when it gives up; or only those of a node, the request with that number, or those that begin with these words",
   isReading: true,
   run({ world, open }, words) {
-    const typed = words.rest().join(" ");
+    const given = words.rest();
+    const option = given.find((word) => word.startsWith("--"));
+    if (option !== undefined) throw words.refuse(`unexpected argument "${option}"`);
+    const typed = given.join(" ");
     const nodes: readonly string[] = world.nodeIds();
     const isNode = nodes.includes(typed);
     const isMeant = ({ event, text }: Named): boolean =>

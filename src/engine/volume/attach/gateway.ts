@@ -39,7 +39,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   private isFlushing = false;
   private lastNumber = 0;
   /** The clock for the age of requests. It excludes time in which this node was stalled. */
-  private clockMs = 0;
+  clockMs = 0;
 
   constructor(node: GatewayNode, { id, name }: VolumeMap) {
     this.node = node;

@@ -10,7 +10,11 @@ import { deadlineMsOf } from "./pending-replies.ts";
 import type { OwnerState } from "./state.ts";
 
 type Obstacle = Omit<Wait, "leftMs">;
-export type SessionWait = { readonly message: SessionRequest; readonly wait: Wait };
+export type SessionWait = {
+  readonly message: SessionRequest;
+  readonly sinceMs: number | null;
+  readonly wait: Wait;
+};
 
 /** The requests of one client that the owner has not answered, oldest first. */
 export function* sessionWaits(owner: Owner, session: ClientSession): Generator<SessionWait> {
@@ -24,10 +28,10 @@ export function* sessionWaits(owner: Owner, session: ClientSession): Generator<S
   for (const { message, sinceMs, seq } of session.started.values()) {
     const isAdmitted = session.waiting?.message !== message;
     const obstacle = isAdmitted ? replyObstacle(owner, message, seq) : admission(owner, session);
-    yield { message, wait: timed(obstacle, sinceMs) };
+    yield { message, sinceMs, wait: timed(obstacle, sinceMs) };
   }
   for (const { message } of session.queue)
-    yield { message, wait: { ...queueObstacle(owner, session), leftMs: null } };
+    yield { message, sinceMs: null, wait: { ...queueObstacle(owner, session), leftMs: null } };
 }
 
 const among = ({ peers }: OwnerState, isAwaited: (peer: Peer) => boolean): Wait["from"] =>

@@ -32,6 +32,7 @@ export function doctorRoute(
   s3: Pick<S3Host, "accessFromSettings" | "providerProblems" | "consoleAt">,
   outlook: () => Promise<RestartChecks> = async () => NOT_KNOWN,
   logKind: () => SentJson<typeof machineSchema>["logKind"] = () => undefined,
+  longWaits: () => Promise<SentJson<typeof machineSchema>["waiting"]> = async () => [],
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<ProbedPeer[]> | null = null;
@@ -47,9 +48,10 @@ export function doctorRoute(
         reading = null;
       });
     const read = futureOf(reading);
-    const [peers, providers] = await Promise.all([
+    const [peers, providers, waiting] = await Promise.all([
       probing,
       s3.providerProblems(),
+      longWaits(),
       toPromise(waitAtMost(REAL_CLOCK, FILES_MS, read)),
     ]);
     const space = spaceOf(node.dir);
@@ -76,6 +78,7 @@ export function doctorRoute(
       logKind: logKind(),
       access: await s3.accessFromSettings(),
       providers,
+      waiting,
       ...(read.isDone ? read.result() : NOT_KNOWN),
       answeredMs: Date.now(),
     };

@@ -74,6 +74,7 @@ import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { settingsPartsOf } from "./member-routes.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
+import { listWaiting, longWaits } from "./waiting-route.ts";
 
 type ProcessStatus = ReturnType<typeof statusOf> &
   SentJson<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver" | "runsMerge">>;
@@ -226,7 +227,9 @@ export function adminView(parts: DaemonState): AdminView {
           takeover: parts.isClosing ? undefined : await parts.services?.terms.takeover(),
         }),
         () => (parts.isClosing ? undefined : parts.services?.logKinds.status()),
+        () => longWaits(parts),
       ),
+      "GET /waiting": () => listWaiting(parts),
       "GET /overview": ({ request }) => overview(request),
       "GET /overview/findings": ({ request }) => findings(request),
       "GET /overview/metrics": ({ request }) =>

@@ -2,10 +2,12 @@
  * Opens the writers and readers of chunks in one thread. Each worker thread has a mover, and the main
  * thread has one for small bodies.
  */
+
 import type { NodeId } from "../../../base/ids.ts";
+import { LISTED_WAITS_MAX, type ListedWait } from "../../../base/waits.ts";
 import { TransferQueue } from "../../../host/transfer-queue.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
-import type { CachedBlocks, ChunkRouter, MoverDeps } from "../deps.ts";
+import type { CachedBlocks, ChunkRouter, MoverDeps, WaitingTransfer } from "../deps.ts";
 import { BlockPool } from "./block-pool.ts";
 import { ChunkReader, type ChunkSpan } from "./reader.ts";
 import { StoreSpeeds } from "./store-paces.ts";
@@ -19,6 +21,7 @@ export class ChunkMover {
   readonly deps: MoverDeps;
   readonly router: ChunkRouter;
   readonly paces = new StoreSpeeds();
+  readonly waiting = new Set<WaitingTransfer>();
   readonly uploads: TransferQueue;
   readonly spare: BlockPool;
   readonly files: CachedBlocks | null;
@@ -43,6 +46,15 @@ export class ChunkMover {
   /** Opens a reader. `firstSources` are the holders of the first span, if the caller knows them. */
   openReader(spans: readonly ChunkSpan[], firstSources?: readonly NodeId[]): ChunkReader {
     return new ChunkReader(this, spans, new TransferWindow(this.deps, this.shareOf), firstSources);
+  }
+
+  waits(): ListedWait[] {
+    const nowMs = this.deps.monotonicMs();
+    return Array.from(this.waiting.values().take(LISTED_WAITS_MAX + 1), (each) => ({
+      request: each.request,
+      waitedMs: nowMs - each.sinceMs,
+      wait: each.wait(),
+    }));
   }
 
   /** Returns one transfer's share of the blocks in flight. For distant stores, each thread gets a whole window. */

@@ -8,7 +8,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { adaptiveTimeout, decayedPeakMs, recordResponse } from "../../../base/progress.ts";
 import { waitAtMost } from "../../../host/host.ts";
-import { Future, spawn, type Task, whenAny } from "../../../host/task.ts";
+import { Future, spawn, type Task, waiterOf, whenAny } from "../../../host/task.ts";
 import type { Answer } from "../../../wire/messages.ts";
 import { manifestRow, PartList } from "../../metadata/manifest.ts";
 import { inlineDataOf } from "../../metadata/objects.ts";
@@ -21,7 +21,7 @@ import {
   type S3Part,
 } from "../../metadata/schema.ts";
 import { blockLengthOf, type ChunkRef, dataOf, isValidBlock } from "../blocks.ts";
-import type { TransferContext } from "../deps.ts";
+import type { TransferContext, WaitingTransfer } from "../deps.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
 /** After this long, a block is also requested from the next holder, unless that holder is as slow. */
@@ -113,14 +113,27 @@ export class BlockReader {
     const { id } = chunk;
     const sources = holders.toSorted((a, b) => Number(avoided.has(a)) - Number(avoided.has(b)));
     const waiting = new Map<NodeId, Future<Answer>>();
+    const listed: WaitingTransfer = {
+      request: "S3 read",
+      sinceMs: deps.monotonicMs(),
+      wait: () => ({
+        reason: "chunk-block",
+        subject: `${index} of chunk ${chunkName(id)}`,
+        from: [...waiting.keys()],
+        leftMs: waiterOf([...waiting.values()]).wait()?.leftMs ?? null,
+      }),
+    };
     let isUnreachable = false;
     for (let next = 0; next < sources.length || waiting.size > 0; next++) {
       const source = sources[next];
       if (source !== undefined) waiting.set(source, this.ask(source, id, index));
       const any = whenAny([...waiting.values()]);
+      any.awaits = listed;
+      this.parts.waiting.add(listed);
       if (source === undefined) yield* any;
       else if (!(yield* waitAtMost(deps, this.slowMs(sources[next + 1] ?? source), any)))
         this.failed(source, true);
+      this.parts.waiting.delete(listed);
       for (const [node, call] of waiting) {
         if (!call.isDone) continue;
         waiting.delete(node);

@@ -19,6 +19,7 @@ import {
   type MoverDeps,
   SMALL_CHUNK_BYTES,
   type TransferContext,
+  type WaitingTransfer,
 } from "../deps.ts";
 import type { BlockPool } from "./block-pool.ts";
 import { Standbys } from "./standbys.ts";
@@ -61,6 +62,7 @@ type Target = {
 export class ChunkWriter {
   readonly id: ChunkId;
   private readonly deps: MoverDeps;
+  private readonly waiting: Set<WaitingTransfer>;
   private readonly router: ChunkRouter;
   private readonly ackCount: number;
   private readonly requiredTarget: NodeId | null;
@@ -88,6 +90,7 @@ export class ChunkWriter {
     this.deps = deps;
     this.startedMs = deps.monotonicMs();
     this.router = router;
+    this.waiting = context.waiting;
     this.ackCount = chunk.ackCount;
     this.requiredTarget = chunk.requiredTarget;
     this.window = window;
@@ -269,7 +272,10 @@ export class ChunkWriter {
         live.length - behind.length < ackCount ||
         behind.some(({ node }) => node === this.requiredTarget)
       ) {
+        const listed = { request: "S3 upload", sinceMs, wait: (): Wait => this.wait() };
+        this.waiting.add(listed);
         yield* this.changed;
+        this.waiting.delete(listed);
         continue;
       }
       const nowMs = deps.monotonicMs();
