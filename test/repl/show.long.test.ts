@@ -49,6 +49,8 @@ test("a bare show decodes the event that was named last, until the world moves",
 test("why names the nodes that have what this one lacks, and says when no mirror is open", () => {
   const session = new InMemory("world sync; partition c; kv put k v; run 1s");
   expect(session.say("why c k")).toEqual([
+    "because of `partition c` (event 1); without it:",
+    '  key k on c is "v"',
     "error[NOT_FOUND]: c has not had it so far; key k is on a b",
   ]);
   expect(session.say("why a block 0")[0]).toContain("no mirror is open");
@@ -82,11 +84,11 @@ test("why counts a write of the same value, a delete, and a key that is named li
 
 test("why finds the start at which a block's unsynced write turns out to be lost", () => {
   const session = new InMemory("world volume answer=applied; write v; crash c");
-  expect(session.say("why c block 0")[2]).toBe(
+  expect(session.say("why c block 0")[4]).toBe(
     "c cannot read it now, so it may have changed since",
   );
   session.say("partition c; start c; run 50ms");
-  expect(session.say("why c block 0")[1]).toBe("data of transaction 1.1 → a hole");
+  expect(session.say("why c block 0")[3]).toBe("data of transaction 1.1 → a hole");
 });
 
 test("show says so if the replay is not the session's run", () => {

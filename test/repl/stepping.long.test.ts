@@ -23,7 +23,8 @@ test.each([
 ])("after `%s`, why leads from the write over that message to the resend", (fault, message) => {
   const session = new InMemory(`world volume; ${fault}; write v; break mark volume.resend; run`);
   const causes = session.say("why");
-  expect([causes[0], causes.at(-2)]).toEqual([
+  expect([causes[0], causes[2], causes.at(-2)]).toEqual([
+    expect.stringContaining(`because of \`${fault}\``),
     expect.stringContaining("> write v"),
     expect.stringMatching(message),
   ]);

@@ -211,7 +211,8 @@ describe("files", () => {
 describe("why and diagram", () => {
   test("why explains the last event shown, back to the timer that began it", () => {
     const chain = new InMemory("world sync; crash a; run 3s show=paxos.won").say("why");
-    expect(chain[0]).toMatch(/b: timer elect$/);
+    expect(chain[0]).toStartWith("because of `crash a`");
+    expect(chain[2]).toMatch(/b: timer elect$/);
     expect(chain.at(-1)).toMatch(/so b: won epoch 4 with 2 of 3 {2}\[paxos.won\]$/);
   });
 

@@ -152,13 +152,14 @@ test.each(WORLDS)(
 const FULL_WINDOW =
   "world volume nodes=3 window=1M answer=window; hold volume.ack; write v count=64; write v at=256K count=64; write v at=512K count=64 start; run 100ms";
 
-test("`why` begins with the reason of an open request, with and without its number", () => {
+test("`why` gives the reason of an open request right after the faults, with and without its number", () => {
   const session = new InMemory(FULL_WINDOW);
   const [line = ""] = session.say("waiting");
   expect(line).toContain("window, which is full until every mirror acks transaction 1.1");
   expect(line).toContain("b (volume.ack b→a is held), c (volume.ack c→a is held)");
-  expect(session.say("why")[0]).toBe(line);
-  expect(session.say(`why ${Number.parseInt(line, 10)}`)[0]).toBe(line);
+  const afterFaults = (answer: string[]) => answer.find((each) => !/^(because of| )/.test(each));
+  expect(afterFaults(session.say("why"))).toBe(line);
+  expect(afterFaults(session.say(`why ${Number.parseInt(line, 10)}`))).toBe(line);
   session.say("release; run");
   expect(session.say("waiting")).toEqual(["nothing waits"]);
   session.say("undo 2");

@@ -30,6 +30,10 @@ export type Probe<T = unknown> = {
   /** The thing's state. It is undefined if the thing is absent, and null while it cannot be read. */
   read(world: AnyWorld): T | undefined | null;
   change(before: T | undefined, after: T | undefined): Detail;
+  /** Says what a client would get, as in `is "v"`. It leaves out versions and times, which most faults shift. */
+  summary?(state: T): string;
+  /** The error if no node can read the thing, and it has never changed. */
+  readonly closedText?: string;
 };
 
 export type LastChange = { readonly number: number; readonly detail: Detail };
@@ -64,6 +68,7 @@ export const keyProbe = (node: NodeId, key: string): Probe => ({
     );
     return { text: `${before} → ${after}` };
   },
+  summary: (state) => `is ${(state as { value: string }).value}`,
 });
 
 export function objectProbe(node: NodeId, path: string): Probe {
@@ -78,6 +83,10 @@ export function objectProbe(node: NodeId, path: string): Probe {
     name: `object ${bucket}/${key}`,
     read: (world) => readStore(world, node, read),
     change: decodedChange,
+    summary(row) {
+      const { etag, size, isMarker } = row as { etag: string; size: number; isMarker: boolean };
+      return isMarker ? "is deleted" : `has the ETag ${etag} and ${size} bytes`;
+    },
   };
 }
 
@@ -130,17 +139,19 @@ const dataFileProbe = (node: NodeId, path: string): Probe<Pick<DataFile, "size" 
   },
 });
 
-export const blockProbe = (node: NodeId, volume: string, block: number): Probe<string> => ({
-  name: `block ${block} of ${volume}, bytes [${block * BLOCK_BYTES}, ${(block + 1) * BLOCK_BYTES}),`,
+/** Without a `volume`, it is the first whose mirror is open. */
+export const blockProbe = (node: NodeId, volume: string | null, block: number): Probe<string> => ({
+  name: `block ${block} of ${volume ?? "the volume"}, bytes [${block * BLOCK_BYTES}, ${(block + 1) * BLOCK_BYTES}),`,
   read(world) {
-    const table = new Map(processesOn(world, node).flatMap(({ core }) => blockTablesOf(core))).get(
-      volume,
-    );
+    const tables = processesOn(world, node).flatMap(({ core }) => blockTablesOf(core));
+    const [, table] = tables.find(([name]) => name === (volume ?? name)) ?? [];
     const number = pageNumberOf(block);
     const page = table && (table.dirty.get(number) ?? unlessFailed(() => table.storedPage(number)));
     return page ? blockText(page.words, block % PAGE_BLOCKS) : null;
   },
   change: (before, after) => ({ text: `${before} → ${after}` }),
+  summary: (text) => `is ${text}`,
+  closedText: "no mirror is open; that takes a running node, and a volume that a client has used",
 });
 
 /** The last change of each probe that has changed, or null if the replay was interrupted. */

@@ -3,6 +3,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { type Contrast, withBlame } from "../blame/blame.ts";
 import type { Verb } from "../scenario/area.ts";
 import { causeOf } from "../scenario/cause-of.ts";
 import { historyOf, type SessionSim } from "../scenario/session-access.ts";
@@ -64,46 +65,72 @@ export const inspectVerbs: readonly Verb<SessionSim>[] = [
     usages: ["NODE KEY", "NODE key|object|row|file NAME", "NODE block NUMBER [volume=NAME]"],
     example: "why a key motd",
     summary:
-      "find the event that last changed a key, an S3 object, a stored row, a file or a 4 KiB block on a node, and show its causes; a name alone may be any of the first four",
+      "find the event that last changed a key, an S3 object, a stored row, a file or a 4 KiB block on a node, and show its causes, after the faults without which it would differ; a name alone may be any of the first four",
     isReading: true,
     run(sim, words) {
-      const { world, session } = sim;
+      const { world } = sim;
       if (words.peekAll().length < 2) return null;
       const node = nodeAmong(world.nodeIds(), words.text("node"));
       const probesOn = probesNamed(world, words);
-      const probes = probesOn(node);
-      const changes = lastChanges(historyOf(session, "why"), probes);
-      if (changes === null) return ["interrupted"];
-      const meant = probes.filter((probe) => changes.has(probe) || probe.read(world) !== undefined);
-      const [probe] = meant;
-      if (probe === undefined) throw notFound(world, node, probesOn);
-      if (meant.length > 1)
-        throw words.refuse(`${node} has several of that name: ${namesOf(meant)}`);
-      const caveat =
-        probe.read(world) === null
-          ? [`${node} cannot read it now, so it may have changed since`]
-          : [];
-      const change = changes.get(probe);
-      if (change === undefined)
-        return [`${probe.name} on ${node} has not changed since the world was created`, ...caveat];
-      const { causes } = world.trace;
-      const event = causes.at(change.number);
-      lookAt(session, event?.number);
-      return [
-        `${probe.name} on ${node} last changed at event ${change.number}`,
-        ...foldedLines([change.detail], session.columns, CHANGE_LINES_MAX),
-        ...caveat,
-        ...(event === null
-          ? ["… its causes are forgotten"]
-          : chainLines(causes, event, world.nodeIds(), CAUSES_SHOWN_MAX).map((line) =>
-              cutText(line, session.columns),
-            )),
-      ];
+      return withBlame(sim, probeContrast(node, probesOn(node)), () =>
+        lastChangeLines(sim, words, node, probesOn),
+      );
     },
   },
 ];
 
 type ProbesOn = (node: NodeId) => Probe[];
+
+function lastChangeLines(
+  { world, session }: SessionSim,
+  words: VerbArgs,
+  node: NodeId,
+  probesOn: ProbesOn,
+): string[] {
+  const probes = probesOn(node);
+  const changes = lastChanges(historyOf(session, "why"), probes);
+  if (changes === null) return ["interrupted"];
+  const meant = probes.filter((probe) => changes.has(probe) || probe.read(world) !== undefined);
+  const [probe] = meant;
+  if (probe === undefined) throw notFound(world, node, probesOn);
+  if (meant.length > 1) throw words.refuse(`${node} has several of that name: ${namesOf(meant)}`);
+  const caveat =
+    probe.read(world) === null ? [`${node} cannot read it now, so it may have changed since`] : [];
+  const change = changes.get(probe);
+  const isOpenOn = (id: NodeId): boolean => probesOn(id).some((each) => each.read(world) !== null);
+  if (change === undefined && probe.closedText !== undefined && !world.nodeIds().some(isOpenOn))
+    throw new EngineError("NOT_FOUND", probe.closedText);
+  if (change === undefined)
+    return [`${probe.name} on ${node} has not changed since the world was created`, ...caveat];
+  const { causes } = world.trace;
+  const event = causes.at(change.number);
+  lookAt(session, event?.number);
+  return [
+    `${probe.name} on ${node} last changed at event ${change.number}`,
+    ...foldedLines([change.detail], session.columns, CHANGE_LINES_MAX),
+    ...caveat,
+    ...(event === null
+      ? ["… its causes are forgotten"]
+      : chainLines(causes, event, world.nodeIds(), CAUSES_SHOWN_MAX).map((line) =>
+          cutText(line, session.columns),
+        )),
+  ];
+}
+
+/** Compares the present state of each probe. */
+const probeContrast =
+  (node: NodeId, probes: readonly Probe[]): Contrast =>
+  (actual, other) =>
+    probes.flatMap((probe) => {
+      const [now, without] = [actual, other].map(({ stage }) => probe.read(stage.sim.world));
+      const textOf = (state: unknown): string | undefined => {
+        if (state === null) return "cannot be read";
+        return state === undefined ? "is absent" : probe.summary?.(state);
+      };
+      if (Bun.deepEquals(textOf(now) ?? now, textOf(without) ?? without)) return [];
+      const text = textOf(without) ?? (textOf(now) === undefined ? "differs" : "exists");
+      return `${probe.name} on ${node} ${text}`;
+    });
 
 const namesOf = (probes: readonly Probe[]): string => probes.map(({ name }) => name).join(", ");
 
@@ -137,13 +164,11 @@ function probesNamed(world: AnyWorld, words: VerbArgs): ProbesOn {
       .flatMap((id) => processesOn(world, id).flatMap(({ core }) => blockTablesOf(core)));
     const volumes = [...new Set(mirrored.map(([volume]) => volume))];
     const [volume, other] = volumes.filter((name) => named === null || name === named);
-    if (volume !== undefined && other === undefined)
-      return (node) => [blockProbe(node, volume, block)];
+    if (volumes.length === 0 || (volume !== undefined && other === undefined))
+      return (node) => [blockProbe(node, volume ?? named, block)];
     throw new EngineError(
       "NOT_FOUND",
-      volumes.length === 0
-        ? "no mirror is open; that takes a running node, and a volume that a client has used"
-        : `volume= must name a volume with an open mirror: ${volumes.join(", ")}`,
+      `volume= must name a volume with an open mirror: ${volumes.join(", ")}`,
     );
   }
   const name = words.text("name");

@@ -132,6 +132,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
     example: "merge explain k=2",
     summary: "explain which size can be signed; with k=, for another backupquorum",
     isReading: true,
+    isExplaining: true,
     run({ scenario }, words) {
       const k = words.count("k", scenario.config(scenario.primary).backupquorum);
       return explainLines(scenario, k);

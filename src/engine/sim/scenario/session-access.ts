@@ -4,6 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { ReplayWatcher } from "../world/trace.ts";
+import type { VerbCall } from "./grammar.ts";
 import type { ScenarioSim } from "./verbs.ts";
 
 /**
@@ -15,11 +16,29 @@ export type Replay = (
   attach: (sim: ScenarioSim) => ReplayWatcher & { readonly isDone: boolean },
 ) => boolean;
 
+type ShouldStop = (progress: () => string) => boolean;
+
+/** What a replay needs of the runner of another world's verbs (`stage.ts`). */
+export type OtherWorld = {
+  readonly sim: ScenarioSim;
+  perform(
+    call: VerbCall,
+    shouldStop: ShouldStop,
+    options: { isFarEnough(): boolean },
+  ): { readonly answer: readonly string[] | null; readonly isInterrupted: boolean };
+  look(call: VerbCall): { readonly lines: readonly string[]; readonly code: string | null };
+};
+
 export type History = {
   /** The first event of a command. Earlier ones created the world, and cannot be watched. */
   readonly first: number;
   readonly worldLine: string;
   readonly replay: Replay;
+  /** The commands that lead to the present state, from the `world` line on, and the requests that were refused. */
+  commands(): readonly VerbCall[];
+  /** Creates another world of the session's area. */
+  open(worldLine: VerbCall): OtherWorld;
+  readonly shouldStop: ShouldStop;
   /** The event that `events`, `why` or `show` named last, or NO_CAUSE if the world has moved since. */
   readonly lookedAt: { number: number };
 };

@@ -7,6 +7,8 @@
 import { EngineError, errorTable } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { worstStatus } from "../../operations/worst-status.ts";
+import { withBlame } from "../blame/blame.ts";
+import { answerContrast } from "../blame/contrasts.ts";
 import { costVerb } from "../inspect/cost.ts";
 import { stateVerb } from "../inspect/state-verb.ts";
 import { inspectVerbs } from "../inspect/verbs.ts";
@@ -166,6 +168,14 @@ export class VerbRunner {
     }
   }
 
+  /** The answer of a verb that only reads, and the code of its error. */
+  look(call: VerbCall): { lines: readonly string[]; code: string | null } {
+    const { trace } = this.sim.world;
+    trace.failure = null;
+    const lines = this.attempt(call, () => "").answer ?? [];
+    return { lines, code: (trace.failure as VerbFailure | null)?.code ?? null };
+  }
+
   /** Runs a verb of a fault, in the middle of the present command. */
   private mustDispatch(call: VerbCall): void {
     if (this.dispatch(call, NO_SESSION) === null)
@@ -219,13 +229,15 @@ export class VerbRunner {
     const name = first?.value ?? "";
     const { open, trial } = this.sim;
     if (name === "when") return trial.arm(call.slice(1), (verb) => this.knows(verb));
+    const runOwn = (verb: string, words: VerbCall): readonly string[] | null =>
+      this.area.verbs.some((each) => each.name === verb && each.isExplaining)
+        ? withBlame({ ...this.sim, session }, answerContrast(call), () => open.run(verb, words))
+        : open.run(verb, words);
     const long =
-      second === undefined || second.key !== null
-        ? null
-        : open.run(`${name} ${second.value}`, rest);
+      second === undefined || second.key !== null ? null : runOwn(`${name} ${second.value}`, rest);
     return (
       long ??
-      open.run(name, call.slice(1)) ??
+      runOwn(name, call.slice(1)) ??
       runVerb(generalVerbs, { ...this.sim, session }, name, call.slice(1))
     );
   }

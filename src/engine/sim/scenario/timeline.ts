@@ -5,6 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import { isRequest } from "../blame/faults.ts";
 import { type CausalLog, NO_CAUSE } from "../world/causes.ts";
 import { Checkpoint } from "../world/checkpoint.ts";
 import type { Area } from "./area.ts";
@@ -65,6 +66,7 @@ export const timelineVerbs: readonly VerbInfo[] = [
 ];
 
 const GROUP_LINES_MAX = 8;
+const REFUSED_IN_A_ROW_MAX = 8;
 
 export class Timeline {
   stage: VerbRunner;
@@ -76,6 +78,8 @@ export class Timeline {
   private partial: VerbCall | null = null;
   /** The number of the last event of each command that has run, also if it was undone since. */
   private readonly ends: number[];
+  /** The requests that were refused right after a command. They changed nothing, but would have without a fault. */
+  private readonly refused = new WeakMap<VerbCall, readonly VerbCall[]>();
   /** A second world, in which `replay` runs the session's commands again. */
   private replica: Timeline | null = null;
   private readonly checkpoints: Checkpoints | null;
@@ -111,17 +115,27 @@ export class Timeline {
         answer: this.own(name, new VerbArgs(name, call.slice(1)), shouldStop),
         failure: null,
       };
-    if (!this.stage.isReading(call)) this.offerCheckpoint();
+    const isReading = this.stage.isReading(call);
+    if (!isReading) this.offerCheckpoint();
     const lastBefore = this.causes.last;
     const history = {
       first: (this.ends[0] ?? 0) + 1,
       worldLine: printCalls(this.calls.slice(0, 1)),
       lookedAt: this.lookedAt,
       replay: ((first, attach) => this.replay(first, attach, shouldStop)) satisfies Replay,
+      commands: () => this.done.flatMap((each) => [each, ...(this.refused.get(each) ?? [])]),
+      open: (worldLine: VerbCall) => new VerbRunner(this.stage.area, worldLine.slice(2)),
+      shouldStop,
     };
     const outcome = this.stage.perform(call, shouldStop, { session: { ...host, history } });
     if (outcome.kept !== null) this.append(outcome.kept, lastBefore);
+    else if (!isReading && outcome.failure !== null && isRequest(call)) this.noteRefused(call);
     return outcome;
+  }
+
+  private noteRefused(call: VerbCall): void {
+    const last = this.done.at(-1) as VerbCall;
+    this.refused.set(last, [...(this.refused.get(last) ?? []), call].slice(-REFUSED_IN_A_ROW_MAX));
   }
 
   /** Replays the session in its replica, so that nothing can happen to its own world. */

@@ -15,6 +15,8 @@ export type VerbInfo = {
   readonly summary: string;
   /** The verb changes nothing and lets no time pass, so `undo` does not count it. */
   readonly isReading?: true;
+  /** The verb explains the present state, so the faults that have changed its answer are named first. */
+  readonly isExplaining?: true;
   /** The verb's group in `help`. It defaults to that of its area. */
   readonly service?: VerbService | undefined;
   /** For a command (`commands.ts`), the name of the verb that implements it. */

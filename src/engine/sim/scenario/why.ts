@@ -5,6 +5,8 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
+import { withBlame } from "../blame/blame.ts";
+import { eventContrast } from "../blame/contrasts.ts";
 import { waitingLines } from "../waiting/explain.ts";
 import { type CausalLog, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import type { Verb } from "./area.ts";
@@ -34,9 +36,10 @@ export const whyVerbs: readonly Verb<SessionSim>[] = [
     usages: ["[EVENT]"],
     example: "why",
     summary:
-      "show the chain of causes of the last event of the last command, or of one that `events` or `diagram` numbers",
+      "name the faults that changed the last command's outcome, and show the chain of causes of its last event; or do so for an event that `events` or `diagram` numbers",
     isReading: true,
-    run({ world, session }, words) {
+    run(sim, words) {
+      const { world, session } = sim;
       const { causes } = world.trace;
       const isBare = words.peekAll().length === 0;
       const event = eventNamed(causes, words);
@@ -44,10 +47,10 @@ export const whyVerbs: readonly Verb<SessionSim>[] = [
       lookAt(session, event?.number);
       return event === null
         ? ["nothing has happened yet"]
-        : [
+        : withBlame(sim, eventContrast(event, isBare), () => [
             ...waitingLines(world, isBare ? null : event.number),
             ...chainLines(causes, event, world.nodeIds()),
-          ];
+          ]);
     },
   },
   {

@@ -49,6 +49,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
     summary:
       "explain why a node is or is not syncing, what it waits for, and its choice of provider",
     isReading: true,
+    isExplaining: true,
     run({ scenario }, words) {
       const named = words.optionalNode("node");
       return (

@@ -223,12 +223,14 @@ export class ScriptedVolumes {
       const outcome = outcomeNow();
       return [outcome === null ? `${label}: no answer yet` : text(outcome)];
     });
+    if (outcomeNow() === null) world.trace.onStarted?.(ios, null);
     for (const io of ios)
       io.onEnd = () => {
         const outcome = outcomeNow();
         if (outcome === null) return;
         world.trace.mark("volume.answered");
         world.trace.say(withMark(`client ${client}: ${text(outcome)}`, "volume.answered"));
+        world.trace.onStarted?.(ios, text(outcome));
       };
     return [...reconnected, ...lines];
   }

@@ -163,6 +163,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
     summary:
       "explain what a transaction in the window waits for, or list what happened to an earlier one",
     isReading: true,
+    isExplaining: true,
     run({ scenario }, words) {
       const txn = named(scenario, words, false);
       if (txn === null) return null;

@@ -4,6 +4,7 @@
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { isRequest } from "../blame/faults.ts";
 import type { PlanStepReader } from "../rehearse/director.ts";
 import {
   isNoteLine,
@@ -43,6 +44,8 @@ const READ = /^((kv|s3) )?(get|read|head|list)\b/;
 type Place = {
   readonly number: number;
   readonly name: string;
+  /** The place with its time, which is the same in any run in which the same thing happens. */
+  readonly id: string;
   readonly frame: Frame | null;
   readonly roles: ReadonlyMap<string, NodeId>;
 };
@@ -54,6 +57,8 @@ type Survey = {
   readonly syncEndedMs: number | null;
   readonly steps: readonly Place[];
   readonly messages: readonly Place[];
+  /** The IDs of the steps of every design, and of the messages. */
+  readonly ids: ReadonlySet<string>;
 };
 
 type Answer = Pick<VerbOutcome, "answer" | "failure">;
@@ -127,7 +132,11 @@ export class WhatIfRunner {
     shouldStop: ShouldStop,
   ): { report: WhatIfReport; notes: string[] } | null {
     const { timeline } = this;
-    const survey = timeline.aside((stage) => this.survey(stage, question, shouldStop), shouldStop);
+    const surveyOf = (verbs: readonly VerbCall[], earlier: Survey["ids"] = new Set()) =>
+      timeline.aside((stage) => this.survey(stage, verbs, earlier, shouldStop), shouldStop);
+    // What happens without the verbs is left over from earlier commands. Verbs such as `run` ask for just that.
+    const idle = question.verbs.some(isRequest) ? surveyOf([]) : undefined;
+    const survey = idle === null ? null : surveyOf(question.verbs, idle?.ids);
     if (survey === null) return null;
     const design = question.isByMessage ? null : survey.design;
     const kind = kindNamedBy(question.fault);
@@ -186,13 +195,18 @@ export class WhatIfRunner {
     return { report, notes: delayNotes(report, delays) };
   }
 
-  /** Plays the verbs without a fault, and notes each step and message. Returns null if interrupted. */
-  private survey(stage: VerbRunner, { verbs }: Question, stops: ShouldStop): Survey | null {
-    const { trial, steps: watcher } = stage.sim;
+  /** Plays the verbs without a fault, and notes each step and message that is not `earlier`. Returns null if interrupted. */
+  private survey(
+    stage: VerbRunner,
+    verbs: readonly VerbCall[],
+    earlier: Survey["ids"],
+    stops: ShouldStop,
+  ): Survey | null {
+    const { trial, world, steps: watcher } = stage.sim;
     const before = watcher.designs.map(({ takenAt }) => new Map(takenAt));
     const steps = watcher.designs.map(() => new Map<number, Place>());
     const messages: Place[] = [];
-    const startMs = stage.sim.world.nowMs;
+    const startMs = world.nowMs;
     /** The first node that had each role. It stands in at places where no node has the role yet. */
     const firstRoles = new Map<string, NodeId>();
     const rolesNow = (): Map<string, NodeId> => {
@@ -205,17 +219,21 @@ export class WhatIfRunner {
         for (const [number, time] of takenAt) {
           if (time === before[at]?.get(number) || steps[at]?.has(number)) continue;
           const name = design.steps[number - 1]?.name ?? "";
-          steps[at]?.set(number, { number, name, frame: null, roles: rolesNow() });
+          const id = `${design.name} ${name} ${world.nowMs}`;
+          steps[at]?.set(number, { number, name, id, frame: null, roles: rolesNow() });
         }
       if (frame === null) return;
       const roles = rolesNow().set("sender", frame.from).set("receiver", frame.to);
       const name = `${frame.from}→${frame.to} ${frame.kind}`;
-      messages.push({ number: messages.length + 1, name, frame, roles });
+      const id = `${world.courier.lineOf(frame)} ${world.nextMs()}`;
+      messages.push({ number: messages.length + 1, name, id, frame, roles });
     };
     if (verbs.some((call) => this.perform(stage, call, stops).isInterrupted)) return null;
     trial.awaitQuiet();
+    const isOwn = ({ id }: Place): boolean => !earlier.has(id);
+    const taken = steps.map((places) => [...places.values()]);
     const at = watcher.designs.findIndex(({ design }, at) =>
-      steps[at]?.keys().some((number) => number >= (design.begunAt ?? 1)),
+      taken[at]?.some((place) => isOwn(place) && place.number >= (design.begunAt ?? 1)),
     );
     const filled = (place: Place): Place => ({
       ...place,
@@ -224,8 +242,9 @@ export class WhatIfRunner {
     return {
       design: watcher.designs[at]?.design ?? null,
       syncEndedMs: syncEndOf(stage, startMs),
-      steps: [...(steps[at]?.values() ?? [])].map(filled),
-      messages: messages.map(filled),
+      steps: (taken[at] ?? []).filter(isOwn).map(filled),
+      messages: messages.filter(isOwn).map(filled),
+      ids: new Set([...taken.flat(), ...messages].map(({ id }) => id)),
     };
   }
 

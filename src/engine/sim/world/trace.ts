@@ -62,6 +62,8 @@ export class Trace {
   /** The first failure during the present verb: its own, or that of a request which was started earlier. */
   failure: VerbFailure | null = null;
   watcher: ReplayWatcher | null = null;
+  /** Called for a request that its command does not wait for: with null while it is open, and once with its answer. */
+  onStarted: ((request: object, answer: string | null) => void) | null = null;
   private lines: string[] = [];
   private readonly kinds: LineKind[] = [];
   private readonly followers = new Set<(line: string, kind: LineKind) => void>();
@@ -103,6 +105,7 @@ export class Trace {
     this.started = this.started.filter((answer) => {
       const text = answer();
       if (text !== null) this.say(`client: ${text}`, "answer");
+      this.onStarted?.(answer, text);
       return text === null;
     });
   }
