@@ -211,7 +211,9 @@ test("the work is bounded, can be interrupted, and leaves the world as it is", (
 });
 
 test("a run that would not end without the fault is stopped", () => {
-  const session = new InMemory("world sync; crash a; break mark paxos.won; run");
+  const session = new InMemory(
+    "world sync profile=default; crash a; break mark paxos.won; run 100000s",
+  );
   expect(session.interrupt("why", 5_000)[0]).toStartWith("because of `crash a`");
 });
 
