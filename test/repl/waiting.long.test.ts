@@ -48,8 +48,11 @@ const WORLDS: [string, string, string[]][] = [
   ["node-three", "put o 20000; log add text=x; merge fetch", [...STORE, ...VOLUME, ...S3, ...LOG]],
 ];
 
-/** No wait whose obstacles are removed lasts this long: an election or a takeover is over by then. */
-const ADVANCE_MS = 8_000;
+/** Once its obstacles are removed, a wait ends well before a lease, whose end would change it anyway. */
+const ADVANCE_MS = 600;
+/** These waits include a timer of the protocol, such as that of an election or a takeover. */
+const SLOW_REASONS = ["election", "sync-probe", "sync-start", "owner", "mirrors", "lost-writes"];
+const SLOW_MS = 8_000;
 /** A lost message may cost a timeout. */
 const RETRY_MS = 65_000;
 
@@ -83,13 +86,14 @@ function expectAdvance(session: InMemory, first: Explanation): void {
   const open = session.scenario.open!;
   const { world } = open;
   const startMs = world.nowMs;
+  const usualMs = SLOW_REASONS.includes(first.wait.reason) ? SLOW_MS : ADVANCE_MS;
   let isAnyLost = false;
   for (;;) {
     const now = explanationsOf(open).find(
       ({ event, text, nodes }) =>
         event === first.event && text === first.text && nodes[0] === first.nodes[0],
     );
-    const limitMs = isAnyLost ? RETRY_MS : Math.min(ADVANCE_MS, first.wait.leftMs ?? ADVANCE_MS);
+    const limitMs = isAnyLost ? RETRY_MS : Math.min(usualMs, first.wait.leftMs ?? usualMs);
     const line = explanationLine(now ?? first);
     // A wait that was about to time out proves nothing.
     if (limitMs > 100) expect(world.nowMs - startMs, line).toBeLessThan(limitMs);
@@ -111,12 +115,13 @@ test.each(WORLDS)(
     const start = `${await worldLineOf(fixture)}; ${prelude}`;
     const node = fc.constantFrom(...new InMemory(start).scenario.open!.world.nodeIds());
     const fault = fc
-      .tuple(node, node, fc.nat(6))
+      .tuple(node, node, fc.nat(7))
       .map(
         ([a, b, at]) =>
           [
             `hold * ${a}→${b}`,
             `hold * ${a}→*`,
+            `hold * *→${a}`,
             `partition ${a}→${b}`,
             `drop * ${a}→${b} next=2`,
             `pause ${a}`,
@@ -210,6 +215,11 @@ test.each([
   ["paxos-three", "kv put k 1 at=b start; waiting c", "nothing waits at c"],
   ["paxos-three", "kv put k 1 at=b start; waiting kw", "did you mean kv?"],
   ["paxos-three", "kv put k 1 at=b start; waiting 99999", ", kv put k?"],
+  [
+    "paxos-three",
+    "hold paxos.lease-ack; run 1100ms; kv put k 1 at=a start; waiting",
+    "the leases of a majority, from b (paxos.lease-ack b→a is held)",
+  ],
   ["paxos-three", "waiting z", "z is no node"],
   ["merge-three", "waiting n4", "did you mean n"],
   ["table-four", "hold chunk.ack; put x 2500 via=b start; run 500ms; waiting", "copies of chunk"],

@@ -1,13 +1,15 @@
 /**
  * Says what each request at a replica waits for. It only reads the queues of `clients.ts`.
  */
+
 import type { NodeId } from "../base/ids.ts";
 import type { OpenWait, Wait } from "../base/waits.ts";
 import type { WireRequest } from "../wire/messages.ts";
 import { expiryMsOf } from "./clients.ts";
 import { hasLeaseQuorum, leaseHolds } from "./core/leases.ts";
 import { isLeaderReady } from "./core/reads.ts";
-import { otherVoters } from "./queries.ts";
+import { hasClientCapacity } from "./history.ts";
+import { isMajorityPresent, otherVoters } from "./queries.ts";
 import type { AwaitedCall } from "./services/command.ts";
 import type { LeaderState } from "./state/leader.ts";
 import type { PaxosState } from "./state.ts";
@@ -42,7 +44,7 @@ export function* paxosWaits(state: PaxosState, monotonicMs: number): Generator<O
   }
   const queued: Obstacle =
     leading !== null
-      ? proposalObstacle(state, leading)
+      ? proposalObstacle(state, leading, monotonicMs)
       : leader === null
         ? election(state)
         : { reason: "forward-window", from: [leader] };
@@ -66,11 +68,12 @@ function nextAccept(state: PaxosState, leading: LeaderState): Obstacle {
   return { reason: "accept", subject: version, from: [...own, ...others.map(({ id }) => id)] };
 }
 
-function proposalObstacle(state: PaxosState, leading: LeaderState): Obstacle {
+function proposalObstacle(state: PaxosState, leading: LeaderState, monotonicMs: number): Obstacle {
+  if (!isMajorityPresent(state, monotonicMs)) return leases(state, leading, monotonicMs);
   if (leading.newest > state.last) return nextAccept(state, leading);
   if (state.handover !== null)
     return { reason: "handover", from: otherVoters(state).map(({ id }) => id) };
-  return state.applying.applied < state.last
+  return !hasClientCapacity(state)
     ? { reason: "disk", subject: "earlier versions", from: [state.config.self] }
     : TURN;
 }
@@ -92,6 +95,10 @@ function readObstacle(state: PaxosState, version: number, monotonicMs: number): 
   }
   if (!isLeaderReady(state)) return nextAccept(state, leading);
   if (hasLeaseQuorum(state, monotonicMs)) return versionObstacle(state, version);
+  return leases(state, leading, monotonicMs);
+}
+
+function leases(state: PaxosState, leading: LeaderState, monotonicMs: number): Obstacle {
   const lacking = otherVoters(state).filter((each) => !leaseHolds(leading, each, monotonicMs));
   return { reason: "leases", from: lacking.map(({ id }) => id) };
 }
