@@ -213,6 +213,30 @@ describe("bounds", () => {
     expect(server.requests.length).toBeLessThan(100); // 64 in work, and what the kernel took of their answers
     expect(server.stats().openCount).toBe(0);
   });
+  test("the unread answers of all peers have one bound, which drops the peer with the most", async () => {
+    const piece: Answer = { kind: "copy.piece", bytes: new Uint8Array(1_000_000) };
+    const server = await listen({
+      onRequest: async () => piece,
+      limits: { unreadBytesMax: 45_000_000 },
+    });
+    const { requests } = await import("../../src/engine/wire/messages.ts");
+    const asksWithoutReading = async (count: number) => {
+      const [deaf, total] = [await member(server.port), server.requests.length + count];
+      deaf.socket.pause();
+      for (let i = 0; i < count; i++)
+        deaf.socket.write(deaf.sealer.seal(new Uint8Array(8).fill(i, 7), requests.encode(ask(i))));
+      await until(() => server.requests.length === total, "the requests");
+      return deaf.socket.localPort;
+    };
+    const fullest = await asksWithoutReading(30);
+    await asksWithoutReading(20);
+    await asksWithoutReading(20);
+    await until(() => server.refused.length > 0, "the end of a connection");
+    expect(server.refused.map(({ message }) => message)).toEqual([
+      expect.stringContaining(`:${fullest}: dropped`),
+    ]);
+    expect(server.stats().openCount).toBe(2);
+  });
   test("a queue above its bound loses the link, once, and not from within send", async () => {
     const server = await listen();
     const client = dial(server.port, { limits: { queueBytesMax: 1_000 } });

@@ -17,6 +17,7 @@ import {
 } from "../../operations/floor.ts";
 import { descriptorShare } from "../../os/descriptors.ts";
 import { type Endpoint, listenError } from "../../os/endpoint.ts";
+import { memoryLimit } from "../../os/memory-limit.ts";
 import { adoptSocket } from "../../os/move-socket.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import { type HandshakeStep, type LinkSession, startServer } from "../../wire/handshake.ts";
@@ -51,6 +52,8 @@ export type ListenLimits = ChannelLimits & {
    * socket is not read.
    */
   readonly heldBytesMax: number;
+  /** Maximum unread answers of all connections, in bytes. Above it, the one with the most is dropped. */
+  readonly unreadBytesMax: number;
 };
 
 const LISTEN_LIMITS: ListenLimits = {
@@ -60,7 +63,10 @@ const LISTEN_LIMITS: ListenLimits = {
   connectionCountMax: 512,
   inFlightCountMax: 64,
   heldBytesMax: 2 * FRAME_BYTES_MAX,
+  unreadBytesMax: Math.max(4 * FRAME_BYTES_MAX, memoryLimit().bytes / 8),
 };
+/** The unread answers are added up only when one connection has more than this. */
+const BACKED_UP_BYTES = 1_024 * 1_024;
 
 export type StreamHooks = Omit<ChannelHooks, "opened">;
 
@@ -391,7 +397,22 @@ export class Connections {
     if (body.kind === "storage.spare" && answer.kind === "storage.kept") freeBuffer(body.bundle);
     connection.inFlightCount -= count;
     connection.heldBytes -= bytes;
+    if (connection.channel.queuedBytes() > BACKED_UP_BYTES) this.limitUnread();
     this.regulate(connection);
+  }
+
+  /** Streams are left out, since they have windows of their own. */
+  private limitUnread(): void {
+    const channels = [...this.open].flatMap(({ channel, stream }) => (stream ? [] : channel));
+    const bytes = channels.reduce((sum, each) => sum + each.queuedBytes(), 0);
+    if (bytes <= this.limits.unreadBytesMax) return;
+    const fullest = channels.reduce((a, b) => (b.queuedBytes() > a.queuedBytes() ? b : a));
+    fullest.fail(
+      new EngineError(
+        "UNAVAILABLE",
+        `${fullest.name}: dropped, since it has the most of ${bytes} bytes of unread answers`,
+      ),
+    );
   }
 
   /** Keeps reading only while the peer's requests and unread answers are within the limits. */
