@@ -165,6 +165,18 @@ test("a read of rows that it did not name fails, and the lane goes on", async ()
   expect(await bench.list()).toEqual(FIRST);
 });
 
+test("a read that has begun does not wait for a crowd of new ones", async () => {
+  await bench.open();
+  const begun = bench.reads.run(largeListRead, ALL);
+  await begun.next();
+  const crowd = Array.from({ length: 40 }, () =>
+    collectRead(bench.reads.run(largeListRead, { ...ALL, limit: 1 })),
+  );
+  await collectRead(begun);
+  await Promise.all(crowd);
+  expect(bench.calls.indexOf("next")).toBeWithin(1, 10);
+});
+
 test("a read that is given up frees its snapshot and its place in the lane", async () => {
   await bench.open();
   const leave = (): void => {

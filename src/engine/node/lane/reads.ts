@@ -22,7 +22,13 @@ import type { LaneReadCalls, MainReadCalls, ReadStep } from "./protocol.ts";
 /** The limit on concurrent read calls to one worker, which bounds the delay for its other work. */
 const CALLS_MAX = 2;
 
-type Reader = { readonly pipe: Pipe<LaneReadCalls>; readonly steps: Semaphore; count: number };
+type Reader = {
+  readonly pipe: Pipe<LaneReadCalls>;
+  readonly steps: Semaphore;
+  /** New reads wait here, so that a crowd of them is not ahead of every step of a read that has begun. */
+  readonly firstSteps: Semaphore;
+  count: number;
+};
 
 export type LaneReadDeps = {
   readonly lanes: Pick<Lanes, "first" | "laneAt">;
@@ -78,14 +84,19 @@ export class LaneReads {
     unapplied: UnappliedChanges,
   ): AsyncGenerator<Uint8Array | undefined, Result, undefined> {
     const reader = this.leastBusy();
-    const { pipe, steps } = reader;
+    const { pipe, steps, firstSteps } = reader;
     const id = ++this.lastId;
-    let call = (): Future<ReadStep> => pipe.call("begin", id, name, request, location, unapplied);
+    const inTurn = async (call: () => Future<ReadStep>): Promise<ReadStep> => {
+      await steps.take();
+      return toPromise(call()).finally(steps.release);
+    };
+    const begin = (): Future<ReadStep> =>
+      pipe.call("begin", id, name, request, location, unapplied);
     reader.count++;
     try {
-      for (; ; call = () => pipe.call("next", id)) {
-        await steps.take();
-        const step = await toPromise(call()).finally(steps.release);
+      await firstSteps.take();
+      let step = await inTurn(begin).finally(firstSteps.release);
+      for (; ; step = await inTurn(() => pipe.call("next", id))) {
         if ("bug" in step) throw new Error(`a read failed in a lane: ${step.bug}`);
         if (step.end !== null) {
           yield* step.parts;
@@ -115,7 +126,8 @@ export class LaneReads {
     pipe.serve<MainReadCalls>({
       damaged: (detail) => onDamage(new EngineError("STORE_CORRUPT", detail)),
     });
-    const reader = { pipe, steps: new Semaphore(CALLS_MAX), count: 0 };
+    const firstSteps = new Semaphore(CALLS_MAX, "both ends");
+    const reader = { pipe, steps: new Semaphore(CALLS_MAX), firstSteps, count: 0 };
     readers.push(reader);
     return reader;
   }
