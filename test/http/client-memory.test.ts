@@ -85,13 +85,27 @@ test("turns at costly work go to both ends of the queue, and not to clients that
   expect(order).toEqual([0, 1, 6, 3, 4]);
 });
 
+test("the newest request keeps its turn when older ones come to wait after it", async () => {
+  const port = newPort();
+  expect(port.tryReserve(32 * MIB)).toBe(true);
+  const order: number[] = [];
+  const all = [0, 4, 1, 3, 2].map(async (arrival) => {
+    await port.reserve(32 * MIB, new AbortController().signal, arrival);
+    order.push(arrival);
+    port.release(32 * MIB);
+  });
+  port.release(32 * MIB);
+  await Promise.all(all);
+  expect(order).toEqual([0, 4, 1, 3, 2]);
+});
+
 test("the oldest and the newest reservation take turns, and one whose client has left is dropped", async () => {
   const port = newPort();
   expect([port.tryReserve(32 * MIB), port.tryReserve(32 * MIB)]).toEqual([true, false]);
   const clients = Array.from({ length: 5 }, () => new AbortController());
   const order: string[] = [];
   const all = clients.map(async ({ signal }, at) => {
-    const has = await port.reserve(32 * MIB, signal);
+    const has = await port.reserve(32 * MIB, signal, at);
     order.push(`${at} ${has}`);
     if (has) port.release(32 * MIB);
   });

@@ -14,8 +14,11 @@ export type AnswerMemory = {
   mustPause(resume: () => void): boolean;
   /** Reserves memory for the making of a long answer, if that is possible now. */
   tryReserve(bytes: number): boolean;
-  /** Waits for such a reservation. Resolves to false if `signal` has aborted instead. */
-  reserve(bytes: number, signal: AbortSignal): Promise<boolean>;
+  /**
+   * Waits for such a reservation. Resolves to false if `signal` has aborted instead. `arrival` numbers
+   * the requests in the order in which they came, which an earlier queue may have changed.
+   */
+  reserve(bytes: number, signal: AbortSignal, arrival: number): Promise<boolean>;
   release(bytes: number): void;
 };
 

@@ -112,6 +112,7 @@ export class RevisionStore {
   /** The last put through this node's etcd API was refused for lack of space. */
   wasOutOfSpace = false;
   private readonly largeReads = new Semaphore(LARGE_READS_MAX, "both ends");
+  private streamCount = 0;
   private meter = new WorkBudget(ROWS_PER_TICK, TURN_BYTES);
   private refill: Promise<void> | null = null;
   private upgrading: Promise<void> | null = null;
@@ -343,6 +344,7 @@ export class RevisionStore {
   ): Promise<EncodedResponse> {
     const { largeReads, deps } = this;
     const { memory } = client;
+    const arrival = ++this.streamCount;
     let isReserved = false;
     const release = (): void => {
       if (isReserved) memory?.release(STREAM_BYTES);
@@ -378,7 +380,7 @@ export class RevisionStore {
       // The read releases its snapshot and its parts while it waits for memory, and then begins again.
       for (const part of parts.splice(0)) freeBuffer(part);
       await rest.return(undefined);
-      isReserved = await memory.reserve(STREAM_BYTES, client.signal);
+      isReserved = await memory.reserve(STREAM_BYTES, client.signal, arrival);
       if (isReserved && client.isHalfClosed?.() !== true) continue;
       release();
       throw clientLeftError();

@@ -82,6 +82,7 @@ export type Reader = {
 type Reservation = {
   readonly bytes: number;
   readonly signal: AbortSignal;
+  readonly arrival: number;
   end(has: boolean): void;
 };
 
@@ -136,9 +137,10 @@ export class UnreadAnswers extends MemoryShare implements AnswerMemory {
     return hasRoom;
   }
 
-  reserve(bytes: number, signal: AbortSignal): Promise<boolean> {
+  reserve(bytes: number, signal: AbortSignal, arrival: number): Promise<boolean> {
     const { promise, resolve } = Promise.withResolvers<boolean>();
-    this.reservations.push({ bytes, signal, end: resolve });
+    const at = this.reservations.findLastIndex((each) => each.arrival < arrival) + 1;
+    this.reservations.splice(at, 0, { bytes, signal, arrival, end: resolve });
     this.admitWaiting();
     this.planCheck();
     return promise;
