@@ -120,6 +120,7 @@ test.each([
   ["merge-three", "whatif crash n1"],
   ["volume-three", "write v size=8K"],
   ["table-four", "put x"],
+  ["paxos-three", "state a@powercut"],
 ])(
   "in %s, the arguments of `%s` are not guessed, and the verb's usage is shown",
   (fixture, typed) => {

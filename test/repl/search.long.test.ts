@@ -134,6 +134,7 @@ test("a search that finds nothing says what it covered, and keeps to its limits"
     expect.stringMatching(/every way of up to 0 lines .*, and some of up to 8$/),
     "TIMEOUT",
   ]);
+  expect(ask("search broken states=0")[1]).toBe("it has not finished any way");
 });
 
 test.each([1, 5, 2_000])("Ctrl-C at poll %d leaves the world as it was", async (pollCount) => {

@@ -164,3 +164,17 @@ test("leases to a dead node do not crowd the page, unless show= asks for them", 
   expect(counts[0]).toBeLessThan(30);
   expect(counts[1]).toBeGreaterThan(100);
 });
+
+test("`why` finds a chunk by its name, and the crash that left it as garbage", () => {
+  const session = new InMemory("world table; put x 2500 via=b");
+  const [, chunk, holder] = /^(\S+): .* (\S)$/.exec(session.say("chunks")[0]!)!;
+  session.say(`crash ${holder}; rm x via=b; s3 gc; start ${holder}; run 2s`);
+  const kept = session.say(`why ${holder} ${chunk}`);
+  expect(kept.slice(0, 3)).toEqual([
+    expect.stringContaining(`because of \`crash ${holder}\``),
+    `  chunk ${chunk} on ${holder} is absent`,
+    expect.stringContaining(`chunk ${chunk} on ${holder} last changed at event`),
+  ]);
+  expect(session.say(`why b chunk ${chunk}`)).toContain("2524 bytes → absent");
+  expect(session.say("why b chunk 9.9/9").at(-1)).toContain("has not had any of these");
+});

@@ -100,6 +100,8 @@ test.each([
   ["cost", "no request has been made so far"],
   ["kv put k 1; cost kw", "did you mean kv?"],
   ["hold paxos.accept; kv put k 1 start; run 50ms; cost", "no answer after 50ms"],
+  ["kv put 'a b' 1; kv put k 1; cost kv put 'a b'", 'kv put "a b" 1: took 2ms'],
+  ["kv put 'x=y' 1; kv put k 1; cost kv put 'x=y'", 'kv put "x=y" 1: took 2ms'],
   ["state z", "UNKNOWN_NODE"],
   ["state a mirors", "did you mean mirrors?"],
   ["state a power-cut", "did you mean a@power-cut?"],

@@ -199,9 +199,15 @@ function recordIn(text: string): object | null {
   }
 }
 
-export function dataFileName(path: string): string {
+/** The name of the chunk that a file holds, or null if it holds none. */
+export function chunkNameOfFile(path: string): string | null {
   const [id] = /\b[\da-f]{32}\b/.exec(path) ?? [];
-  return id === undefined ? path : `${path}, of chunk ${chunkName(id)}`;
+  return id === undefined ? null : chunkName(id);
+}
+
+export function dataFileName(path: string): string {
+  const chunk = chunkNameOfFile(path);
+  return chunk === null ? path : `${path}, of chunk ${chunk}`;
 }
 
 export function dataFileChange(path: string, before?: DataFile, now?: DataFile): Detail[] {

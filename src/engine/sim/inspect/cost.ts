@@ -6,6 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import { pluralized, sizeText } from "../../base/text.ts";
 import type { Verb } from "../scenario/area.ts";
 import { isPeriodic, isTimer } from "../scenario/cause-of.ts";
+import { printCalls } from "../scenario/grammar.ts";
 import { historyOf, type SessionSim } from "../scenario/session-access.ts";
 import { COMMAND_PREFIX, eventLines, eventNamed } from "../scenario/why.ts";
 import { didYouMean, type VerbArgs } from "../scenario/words.ts";
@@ -101,7 +102,8 @@ function commandMeant(causes: CausalLog, words: VerbArgs): TracedEvent {
       if (isCommand(event)) return event;
     throw new EngineError("NOT_FOUND", `no command has caused event ${named?.number}`);
   }
-  const typed = words.rest().join(" ");
+  // A command's event has its words in quotes where they need them.
+  const typed = printCalls([words.rest().map((value) => ({ key: null, value }))]);
   const starters = new Set(
     causes.newestFirst().flatMap(({ cause, kind }) => (kind === "end" ? [] : [cause])),
   );

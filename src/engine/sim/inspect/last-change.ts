@@ -1,11 +1,12 @@
 /**
- * Finds the event that last changed a key, an object, a row, a file or a block on one node. It replays the
- * session, and reads that one thing after every step.
+ * Finds the event that last changed a key, an object, a row, a file, a chunk or a block on one node. It
+ * replays the session, and reads that one thing after every step.
  */
 import { concatBytes, fromHex, utf8 } from "../../base/bytes.ts";
 import { unlessFailed } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Detail } from "../../base/run-page.ts";
+import { pluralized } from "../../base/text.ts";
 import { inlineValueView } from "../../kv/stored.ts";
 import { storedView, type View, viewAt } from "../../paxos/services/view.ts";
 import { bucketRow, rowKeys } from "../../s3/metadata/schema.ts";
@@ -19,7 +20,13 @@ import type { History } from "../scenario/session-access.ts";
 import { COMMAND_PREFIX } from "../scenario/why.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES, DiskSnapshot, readDiskFile } from "../world/disk.ts";
-import { dataFileChange, fileChange, storedValue, valueChange } from "./changes.ts";
+import {
+  chunkNameOfFile,
+  dataFileChange,
+  fileChange,
+  storedValue,
+  valueChange,
+} from "./changes.ts";
 import { bytesText, detailOf, keyName, rowValue } from "./decode.ts";
 import { blockTablesOf, paxosStateOf } from "./memory.ts";
 import { blockText, type DataFile, dataFilesOf, processesOn } from "./node-state.ts";
@@ -136,6 +143,22 @@ const dataFileProbe = (node: NodeId, path: string): Probe<Pick<DataFile, "size" 
   change(...files) {
     const [old, now] = files.map((file) => file && { ...file, isUnsynced: null });
     return dataFileChange(path, old, now)[0] ?? { text: `~ ${path}` };
+  },
+});
+
+/** A node's copy of a chunk, whichever file holds it. */
+export const chunkProbe = (node: NodeId, name: string): Probe<Pick<DataFile, "size">> => ({
+  name: `chunk ${name}`,
+  read(world) {
+    const paths = dataFilesOf(world, node).keys();
+    const path = paths.find((each) => chunkNameOfFile(each) === name);
+    return path === undefined ? undefined : dataFileProbe(node, path).read(world);
+  },
+  change(...files) {
+    const [before, after] = files.map((file) =>
+      file === undefined ? "absent" : pluralized(file.size, "byte"),
+    );
+    return { text: before === after ? `~ other content, still ${after}` : `${before} → ${after}` };
   },
 });
 

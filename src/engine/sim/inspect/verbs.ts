@@ -14,6 +14,7 @@ import { NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import { cutText, foldedLines, wholeLines } from "./fold.ts";
 import {
   blockProbe,
+  chunkProbe,
   fileProbes,
   keyProbe,
   lastChanges,
@@ -30,7 +31,8 @@ const SCREEN_LINES = 22;
 const CHANGE_LINES_MAX = 6;
 const CAUSES_SHOWN_MAX = 12;
 const EFFECTS_SHOWN_MAX = 6;
-const THINGS = /^(key|object|row|file|block)$/;
+const THINGS = /^(key|object|row|file|chunk|block)$/;
+const CHUNK_NAME = /^\d+\.\d+\/\d+$/;
 
 export const inspectVerbs: readonly Verb<SessionSim>[] = [
   {
@@ -62,10 +64,10 @@ export const inspectVerbs: readonly Verb<SessionSim>[] = [
   },
   {
     name: "why",
-    usages: ["NODE KEY", "NODE key|object|row|file NAME", "NODE block NUMBER [volume=NAME]"],
+    usages: ["NODE KEY", "NODE key|object|row|file|chunk NAME", "NODE block NUMBER [volume=NAME]"],
     example: "why a key motd",
     summary:
-      "find the event that last changed a key, an S3 object, a stored row, a file or a 4 KiB block on a node, and show its causes, after the faults without which it would differ; a name alone may be any of the first four",
+      "find the event that last changed a key, an S3 object, a stored row, a file, a chunk or a 4 KiB block on a node, and show its causes, after the faults without which it would differ; a name alone may be any of the first five",
     isReading: true,
     run(sim, words) {
       const { world } = sim;
@@ -178,6 +180,7 @@ function probesNamed(world: AnyWorld, words: VerbArgs): ProbesOn {
     object: (node) => [objectProbe(node, name)],
     row: (node) => [rowProbe(world, node, name)],
     file: (node) => fileProbes(world, node, name),
+    chunk: (node) => (kind !== null || CHUNK_NAME.test(name) ? [chunkProbe(node, name)] : []),
   };
   return (node) =>
     Object.entries(probes).flatMap(([each, make]) =>

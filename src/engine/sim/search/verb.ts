@@ -79,7 +79,9 @@ export function answerSearch(
   return {
     answer: [
       message,
-      isComplete ? covered : `${covered}, and some of up to ${limits.depth}`,
+      isComplete || search.coveredDepth < 0
+        ? covered
+        : `${covered}, and some of up to ${limits.depth}`,
       `its requests and steps: ${work.map(({ line }) => line).join("; ") || "none"}`,
       "its other lines: run, deliver, delay, start, resume, heal, release; as faults: crash, reboot, partition, hold, drop",
     ],

@@ -24,7 +24,7 @@ export const USUAL_VERBS = wordTable({
   rewind: ["undo"],
   "fixtures, worlds, use, switch": ["open"],
   reset: ["goto 1"],
-  "leader, nodes, state, info, who, doctor, health": ["status"],
+  "leader, nodes, info, who, doctor, health": ["status"],
   "skew, time": ["clock $"],
   corrupt: ["flip $"],
   merge: ["merge run $"],
