@@ -117,10 +117,13 @@ export function statusOf(state: SyncState, monotonicMs: number): SyncStatus {
   };
 }
 
-/** The lines of `sync explain`, with the main reason first. `own` is the store's version range. */
+/** The store's version range, and the leader that the node knows. */
+type OwnFacts = VersionRange & { readonly leader: string | null };
+
+/** The lines of `sync explain`, with the main reason first. */
 export function explainSyncState(
   state: SyncState,
-  own: VersionRange,
+  own: OwnFacts,
   monotonicMs: number,
 ): readonly string[] {
   const lines = [whyOf(state, own), ...rateLines(state)];
@@ -156,15 +159,18 @@ function costLines({ requester: { progress, walk, isDelta } }: SyncState): strin
   ];
 }
 
-function whyOf({ requester, config }: SyncState, own: VersionRange): string {
+function whyOf({ requester, config }: SyncState, own: OwnFacts): string {
   const { flag, floor, isForced, replies } = requester;
   if (flag?.isForced === true || isForced)
     return `${config.self} is syncing because an operator forced it; it had version ${Math.max(floor, own.last)}`;
   if (flag !== null)
     return `${config.self} is syncing: its store is incomplete, and it must reach at least version ${floor}`;
   const ahead = [...replies].filter(([, reply]) => !reply.synchronizing && reply.last > own.last);
+  const has = `it has versions ${own.first} to ${own.last}`;
   if (!cannotCatchUp(own, replies.values()))
-    return `${config.self} need not sync: it has versions ${own.first} to ${own.last}, and can catch up from there`;
+    return own.leader === null
+      ? `${config.self} cannot tell yet whether it must sync: ${has}, and knows no leader`
+      : `${config.self} need not sync: ${has}, and can catch up from there`;
   return `${config.self} must sync: it ends at version ${own.last}, and ${ahead.map(([peer, { first }]) => `${peer} begins at version ${first}`).join(", ")}`;
 }
 

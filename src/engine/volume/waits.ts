@@ -25,6 +25,8 @@ export function ownerWaitOf(
         message.kind === "volume.client-join" ? asked === connection : message.request === asked.id;
       if (isMeant) return wait;
     }
+    // The request has timed out at the owner, and its gateway sends it again once the volume serves.
+    if (session.isStalled) return { ...mirrorsObstacle(owner), leftMs: null };
   }
   return null;
 }

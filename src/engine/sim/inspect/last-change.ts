@@ -28,7 +28,7 @@ import {
   valueChange,
 } from "./changes.ts";
 import { bytesText, detailOf, keyName, rowValue } from "./decode.ts";
-import { blockTablesOf, paxosStateOf } from "./memory.ts";
+import { blockTablesOf, factsOf, paxosStateOf } from "./memory.ts";
 import { blockText, type DataFile, dataFilesOf, processesOn } from "./node-state.ts";
 
 /** One thing on a node. */
@@ -160,6 +160,18 @@ export const chunkProbe = (node: NodeId, name: string): Probe<Pick<DataFile, "si
     );
     return { text: before === after ? `~ other content, still ${after}` : `${before} → ${after}` };
   },
+});
+
+/** One of the facts that `state NODE memory` lists, such as the leader. */
+export const memoryProbe = (node: NodeId, name: string): Probe<string> => ({
+  name: `"${name}" in the memory`,
+  read(world) {
+    const processes = processesOn(world, node);
+    if (processes.length === 0) return null;
+    return processes.flatMap(({ core }) => factsOf(core).get(name) ?? [])[0];
+  },
+  change: (before = "none", after = "none") => ({ text: `${before} → ${after}` }),
+  summary: (value) => `is ${value}`,
 });
 
 /** Without a `volume`, it is the first whose mirror is open. */

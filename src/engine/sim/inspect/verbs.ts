@@ -18,6 +18,7 @@ import {
   fileProbes,
   keyProbe,
   lastChanges,
+  memoryProbe,
   objectProbe,
   type Probe,
   rowProbe,
@@ -31,7 +32,7 @@ const SCREEN_LINES = 22;
 const CHANGE_LINES_MAX = 6;
 const CAUSES_SHOWN_MAX = 12;
 const EFFECTS_SHOWN_MAX = 6;
-const THINGS = /^(key|object|row|file|chunk|block)$/;
+const THINGS = /^(key|object|row|file|chunk|memory|block)$/;
 const CHUNK_NAME = /^\d+\.\d+\/\d+$/;
 
 export const inspectVerbs: readonly Verb<SessionSim>[] = [
@@ -64,10 +65,14 @@ export const inspectVerbs: readonly Verb<SessionSim>[] = [
   },
   {
     name: "why",
-    usages: ["NODE KEY", "NODE key|object|row|file|chunk NAME", "NODE block NUMBER [volume=NAME]"],
+    usages: [
+      "NODE KEY",
+      "NODE key|object|row|file|chunk|memory NAME",
+      "NODE block NUMBER [volume=NAME]",
+    ],
     example: "why a key motd",
     summary:
-      "find the event that last changed a key, an S3 object, a stored row, a file, a chunk or a 4 KiB block on a node, and show its causes, after the faults without which it would differ; a name alone may be any of the first five",
+      "find the event that last changed a key, an S3 object, a stored row, a file, a chunk, a line of `state NODE memory` or a 4 KiB block on a node, and show its causes, after the faults without which it would differ; a name alone may be any of the first five",
     isReading: true,
     run(sim, words) {
       const { world } = sim;
@@ -175,6 +180,7 @@ function probesNamed(world: AnyWorld, words: VerbArgs): ProbesOn {
   }
   const name = words.text("name");
   words.done();
+  if (kind === "memory") return (node) => [memoryProbe(node, name)];
   const probes: Record<string, ProbesOn> = {
     key: (node) => [keyProbe(node, name)],
     object: (node) => [objectProbe(node, name)],

@@ -57,7 +57,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
       ).flatMap((id) =>
         explainSyncState(
           syncAt(scenario, id),
-          versionsIn(scenario.snapOf(id)),
+          { ...versionsIn(scenario.snapOf(id)), leader: scenario.stateOf(id)?.leader ?? null },
           scenario.monotonicMs(id),
         ),
       );

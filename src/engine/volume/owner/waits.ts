@@ -40,7 +40,9 @@ const among = ({ peers }: OwnerState, isAwaited: (peer: Peer) => boolean): Wait[
 /** What a takeover, or an owner with too few mirrors, waits for. */
 export function mirrorsObstacle({ state }: Owner): Obstacle {
   const detached = among(state, (peer) => peer.link === 0 || !peer.counts);
-  return { reason: "mirrors", from: detached.length > 0 ? detached : state.node.calls.peers() };
+  const silent = among(state, (peer) => peer.lagMs >= state.host.limits.leaseMs);
+  const from = [detached, state.node.calls.peers(), silent].find(({ length }) => length > 0);
+  return { reason: "mirrors", from: from ?? [] };
 }
 
 function leaseObstacle(state: OwnerState): Obstacle {
