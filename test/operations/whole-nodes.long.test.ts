@@ -9,6 +9,7 @@ import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { adminNodeOf } from "../../src/engine/sim/operations/admin-transport.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { checkHealthy } from "../../src/engine/sim/operations/checkers.ts";
+import { liveChunks } from "../../src/engine/sim/s3/checkers.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -47,6 +48,20 @@ test("a reservation outlasts the boot number that S3 takes on the drained node",
   type("s3 put 2500 docs/x --node b; run 2s");
   expect(bootOfS3()).toBeNumber();
   expect(assessWorld(sim.operations).overview.reserved).toBe("b");
+});
+
+test("a replaced node says that it is refilling from the moment at which it knows of its chunks", () => {
+  const { sim } = session("world node; s3 put 2500 docs/x; run 3s; crash c; node replace c start");
+  const [c, { cluster }] = [nodeId("c"), sim.s3];
+  const claims = new Set<boolean>();
+  runFor(sim.world, 10_000, () => {
+    const table = cluster.paxos.isUp(c) ? cluster.nodeAt(c)?.table : undefined;
+    const lacks =
+      table?.deps.read(liveChunks).length === 1 && cluster.chunksAt(c).ids().length === 0;
+    if (lacks) claims.add(table.check.isRefilling);
+    return false;
+  });
+  expect([[...claims], cluster.nodeAt(c)?.table.check.isRefilling]).toEqual([[true], false]);
 });
 
 test("a cluster is not called healthy before a replaced node has its chunks again", () => {

@@ -8,12 +8,7 @@ import type { Topology } from "../../base/zones.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import type { CursorStore } from "../../host/saved-cursor.ts";
 import type { Future } from "../../host/task.ts";
-import {
-  allMembers,
-  isReplacement,
-  leavingMembers,
-  placesOf,
-} from "../../paxos/cluster/cluster-map.ts";
+import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster/cluster-map.ts";
 import type { ChunkDiskInfo, S3Deps, S3Settings, SmallChunkDb } from "../../s3/chunks/deps.ts";
 import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
@@ -70,8 +65,8 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     return placesOf(this.replica.map());
   }
 
-  isReplacement(): boolean {
-    return isReplacement(this.replica.map(), this.self);
+  mapVersion(): number {
+    return this.replica.map().version;
   }
 
   leaving(): readonly NodeId[] {

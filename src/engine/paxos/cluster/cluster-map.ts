@@ -176,12 +176,6 @@ export const closingStorages = ({ settings = [] }: ClusterMap): string[] =>
 /** A majority of all voting members, including those that are down. */
 export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members.length);
 
-/** Whether a member came after another had left or been replaced. Its number is then above the count of members. */
-export function isReplacement(map: ClusterMap, id: string): boolean {
-  const members = allMembers(map);
-  return members.some((member) => member.id === id && member.number > members.length);
-}
-
 /** Whether a vote counts: the cluster map must list disk ID `birth` for the member with this `number`. */
 export function isVoterDisk(map: ClusterMap, number: number, birth: Uint8Array): boolean {
   for (const member of map.members)

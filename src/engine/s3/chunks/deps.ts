@@ -100,8 +100,8 @@ export type S3Deps = Host & {
   leader(): NodeId | null;
   /** The members that are being removed. */
   leaving(): readonly NodeId[];
-  /** Whether this node's disk has taken the place of another member's. */
-  isReplacement(): boolean;
+  /** The version that last changed the members, or the disk of one. */
+  mapVersion(): number;
   places(): Topology;
   /** Whether this node's gateway listens and is ready. */
   isGateOpen(): boolean;

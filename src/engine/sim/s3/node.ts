@@ -12,12 +12,7 @@ import { sleep } from "../../host/host.ts";
 import { Pipe, type PipeMessage } from "../../host/pipe.ts";
 import type { CursorStore } from "../../host/saved-cursor.ts";
 import { Future, type Task, TaskScope } from "../../host/task.ts";
-import {
-  allMembers,
-  isReplacement,
-  leavingMembers,
-  placesOf,
-} from "../../paxos/cluster/cluster-map.ts";
+import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
   type ChunkDiskInfo,
@@ -153,8 +148,8 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
     return placesOf(this.replica.state.map);
   }
 
-  isReplacement(): boolean {
-    return isReplacement(this.replica.state.map, this.self);
+  mapVersion(): number {
+    return this.replica.state.map.version;
   }
 
   leaving(): readonly NodeId[] {

@@ -22,8 +22,9 @@ import {
   keyParts,
   prefixes,
   rowKeys,
+  versionOf,
 } from "../../metadata/schema.ts";
-import { commitFloors, sampleChunks, scanChunks } from "../chunk-rows.ts";
+import { commitFloors, decodeChunkRow, sampleChunks, scanChunks } from "../chunk-rows.ts";
 import { changeDigest, disksDigest, readBarrier, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
@@ -31,6 +32,7 @@ import { CanaryChunks } from "./canaries.ts";
 import { newRepairReport, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
 
 const SAMPLE_MS = 600_000;
+const INHERITED_SAMPLE_COUNT = 256;
 /** The start-up check for missing chunks is reported as a refill after this long, since it may be resuming one. */
 const CHECK_MS_MAX = 10_000;
 
@@ -62,8 +64,14 @@ type Parts = {
   readonly store: ChunkStore;
 };
 
-const hasChunks = (rows: S3Rows): boolean =>
-  rows.page(prefixes.chunk, prefixes.chunk, 1).length > 0;
+/** Whether one of the oldest chunks names this node as a holder, and was begun before the members last changed. */
+const hasInherited = (deps: S3Deps, rows: S3Rows): boolean =>
+  rows
+    .page(prefixes.chunk, prefixes.chunk, INHERITED_SAMPLE_COUNT)
+    .map(decodeChunkRow)
+    .some(
+      ({ id, holders }) => holders.includes(deps.self) && versionOf(bootOf(id)) < deps.mapVersion(),
+    );
 
 export class MissingCopyCheck {
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
@@ -108,7 +116,7 @@ export class MissingCopyCheck {
     if (this.hasChecked) return deps.diskChanges() !== this.changes.checked;
     // A replacement is known to lack its chunks, before its first check has found any of them missing.
     const isFirst = this.hasBegunFirst || this.saved.value.disks === "";
-    if (isFirst && deps.isReplacement() && deps.read(hasChunks)) return true;
+    if (isFirst && deps.read((rows) => hasInherited(deps, rows))) return true;
     return running !== null && deps.monotonicMs() - running.sinceMs > CHECK_MS_MAX;
   }
 
