@@ -1,5 +1,5 @@
 /** The tables of a backup command beyond their share of memory, which is turned down here. */
-import { afterEach, beforeEach, expect, test } from "bun:test";
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -82,12 +82,15 @@ test.skipIf(process.platform !== "linux")(
     const entries = new ScratchArray(32 * 1_024, new ScratchSpace(0));
     const views = [entries.add()];
     Bun.gc(true);
+    // Memory that an earlier test has freed can hide the garbage, so the collections are counted too.
+    using collect = spyOn(Bun, "gc");
     const [before, seen] = [ownMiB(), [] as number[]];
     for (let count = 0; count < 2_000_000; count++) {
       views[0] = entries.at(0);
       if (count % 100_000 === 0) seen.push(ownMiB() - before);
     }
     expect(Math.max(...seen)).toBeLessThan(40);
+    expect(collect.mock.calls.length).toBeGreaterThan(10);
   },
   30_000,
 );

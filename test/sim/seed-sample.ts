@@ -21,7 +21,7 @@ export function testSeedsOf(group: SeedGroup): void {
         violation?.invariant,
         `cairn debug sim run --area ${name} --seed ${seed}`,
       ).toBeUndefined();
-      hasAged ||= marks.has("seed.aged");
+      hasAged ||= marks.has("aged");
       traces.set(seed, `${events} events, trace ${traceHash}`);
       return traces.get(seed)!;
     };

@@ -116,7 +116,7 @@ function age<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, part: See
   network.faults = PERFECT_LINK;
   part.age();
   network.faults = faults;
-  world.trace.mark("seed.aged");
+  world.trace.mark("aged");
   return world.eventCount - eventCount;
 }
 
