@@ -172,7 +172,10 @@ async function runRound(
     nodes: nodes.map((node) => ({ ...node, token: null })),
   };
   const volumes = new VolumeClient(trusted(cluster, new Trust()), ASK_MS);
-  const rates = await measureRates({ ...load, uri: nodes[0]?.nbd ?? "" });
+  // Owners take turns, so in a copied cluster another node than the first may own this volume.
+  const { owner } = await volumes.status(NAME);
+  const nearest = nodes.find(({ id }) => id === owner) ?? nodes[0];
+  const rates = await measureRates({ ...load, uri: nearest?.nbd ?? "" });
   const faults = await measureFaults({ volumes, name: NAME, nodes, closers });
   const { differ } = await compareMirrors(volumes, NAME, { deep: true }, () => {});
   if (differ > 0)
