@@ -54,7 +54,6 @@ import { clusterService } from "../paxos/services/cluster.ts";
 import { logService, type RegisterOwner } from "../paxos/services/log.ts";
 import { serviceOf } from "../paxos/services/services.ts";
 import { initialPaxos, type PaxosState } from "../paxos/state.ts";
-import { paxosWaits } from "../paxos/waits.ts";
 import { hasAudits } from "../s3/audit/backlog.ts";
 import { s3Service } from "../s3/metadata/service.ts";
 import type { SyncCall, SyncDeps, SyncState } from "../sync/state.ts";
@@ -62,6 +61,7 @@ import { stepSync } from "../sync/sync.ts";
 import { volumeService } from "../volume/service.ts";
 import { type Answer, refused, type WireRequest } from "../wire/messages.ts";
 import { EVERY_PART, partForEvent, stripPartNumber, tagWithPart } from "./parts.ts";
+import { paxosWaits } from "./paxos-waits.ts";
 
 /** Requests to a daemon, from peers and from its own node's HTTP server. */
 export type DaemonRequest = WireRequest | AddRequest | DiskSpaceNotice;

@@ -18,7 +18,6 @@ import { setWatched } from "../paxos/paxos.ts";
 import { isFirstTerm } from "../paxos/queries.ts";
 import type { RegisterOwner } from "../paxos/services/log.ts";
 import type { PaxosState } from "../paxos/state.ts";
-import { paxosWaits } from "../paxos/waits.ts";
 import { lowestHeldVersion } from "../sync/hold.ts";
 import {
   initialSync,
@@ -34,6 +33,7 @@ import { syncWaits } from "../sync/waits.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { assembleReplica, type ReplicaCore } from "./assemble.ts";
 import { partForEvent, stripPartNumber, tagWithPart } from "./parts.ts";
+import { paxosWaits } from "./paxos-waits.ts";
 
 export type MemberRequest = WireRequest | SyncCall;
 type MemberEvent = Event<MemberRequest, Answer>;

@@ -14,9 +14,9 @@ import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../..
 import type { Stranger } from "../../http/local-users.ts";
 import { bodyBytesOf, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import { atTickEnd } from "../../os/tick.ts";
-import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import type { UnreadAnswers } from "./client-memory.ts";
 import { type ExchangeHost, HttpExchange } from "./exchange.ts";
+import { limitUnsentBytes } from "./unsent-limit.ts";
 
 /** What a connection needs of its server. */
 export type ConnectionHost = ExchangeHost & {

@@ -24,7 +24,6 @@ import { endRest, repeatEvery } from "../../os/beat.ts";
 import { type ConnectionSlots, UNLIMITED_SLOTS } from "../../os/descriptors.ts";
 import { type Endpoint, listenError } from "../../os/endpoint.ts";
 import type { AcceptedSocket } from "../../os/socket-user.ts";
-import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import { NBD_KNOCK } from "../../volume/nbd/protocol.ts";
 import { type Certificate, certificateNameOf, withHttp2 } from "./certificate.ts";
 import {
@@ -39,6 +38,7 @@ import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
 import { Http2Socket, isHttp2 } from "./http2-socket.ts";
 import { startTls } from "./tls-sessions.ts";
+import { limitUnsentBytes } from "./unsent-limit.ts";
 
 export type HttpLimits = ConnectionLimits & {
   readonly connectionsMax: number;

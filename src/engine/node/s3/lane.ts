@@ -10,7 +10,6 @@ import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { type Future, spawn, toPromise } from "../../host/task.ts";
 import { random } from "../../os/random.ts";
-import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import { loadChecksums } from "../../s3/api/body/checksums.ts";
 import { parseListInWorker } from "../../s3/api/body/long-lists.ts";
 import { Download } from "../../s3/api/data/download.ts";
@@ -29,6 +28,7 @@ import {
 } from "../../s3/chunks/lane.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
+import { limitUnsentBytes } from "../http/unsent-limit.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import type { ThreadChannel } from "../lane/thread-channel.ts";
 import { Backlog } from "./backlog.ts";

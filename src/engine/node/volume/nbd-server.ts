@@ -8,7 +8,6 @@ import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import { type Task, TaskScope, until } from "../../host/task.ts";
 import { ClientSocket } from "../../os/client-socket.ts";
 import { adoptSocket } from "../../os/move-socket.ts";
-import { limitUnsentBytes } from "../../os/unsent-limit.ts";
 import { HandshakeDeadline } from "../../volume/nbd/deadline.ts";
 import {
   type Export,
@@ -19,6 +18,7 @@ import {
 import { type JudgeToken, TokenGate } from "../../volume/nbd/token-gate.ts";
 import { UnreadAnswers } from "../http/client-memory.ts";
 import { startTls } from "../http/tls-sessions.ts";
+import { limitUnsentBytes } from "../http/unsent-limit.ts";
 import type { MovedClient } from "../lane/port.ts";
 import type { NbdExports, OpenedExport, VolumeExport } from "./exports.ts";
 

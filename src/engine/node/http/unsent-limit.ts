@@ -3,7 +3,7 @@
  * up to 4 MiB for a client that does not read, which count against a cgroup's memory.
  */
 import { FFIType } from "bun:ffi";
-import { fromLibc } from "../store/os/libc.ts";
+import { fromLibc } from "../../store/os/libc.ts";
 
 const UNSENT_BYTES_MAX = 128 * 1_024;
 const IPPROTO_TCP = 6;

@@ -4,15 +4,15 @@
 
 import type { NodeId } from "../base/ids.ts";
 import type { OpenWait, Wait } from "../base/waits.ts";
+import { expiryMsOf } from "../paxos/clients.ts";
+import { hasLeaseQuorum, leaseHolds } from "../paxos/core/leases.ts";
+import { isLeaderReady } from "../paxos/core/reads.ts";
+import { hasClientCapacity } from "../paxos/history.ts";
+import { isMajorityPresent, otherVoters } from "../paxos/queries.ts";
+import type { AwaitedCall } from "../paxos/services/command.ts";
+import type { LeaderState } from "../paxos/state/leader.ts";
+import type { PaxosState } from "../paxos/state.ts";
 import type { WireRequest } from "../wire/messages.ts";
-import { expiryMsOf } from "./clients.ts";
-import { hasLeaseQuorum, leaseHolds } from "./core/leases.ts";
-import { isLeaderReady } from "./core/reads.ts";
-import { hasClientCapacity } from "./history.ts";
-import { isMajorityPresent, otherVoters } from "./queries.ts";
-import type { AwaitedCall } from "./services/command.ts";
-import type { LeaderState } from "./state/leader.ts";
-import type { PaxosState } from "./state.ts";
 
 type Obstacle = Omit<Wait, "leftMs">;
 
