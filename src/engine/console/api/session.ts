@@ -92,6 +92,15 @@ export async function signIn(login: Login, isKept: boolean): Promise<void> {
   if (home !== undefined && location.hash === "") history.replaceState(null, "", hrefOf(home));
 }
 
+/** Call this once a key's secret has been changed. If it is the tab's own key, the session goes on with it. */
+export function noteNewSecret(accessKey: string, secretKey: string): void {
+  const user = requireSession();
+  if (user.accessKey !== accessKey || user.token !== null) return;
+  if (sessionStorage.getItem(STORED) !== null)
+    sessionStorage.setItem(STORED, JSON.stringify({ accessKey, secretKey }));
+  session.set({ ...user, secretKey });
+}
+
 function endSession(): Error {
   const ended = new Error("Your session has expired or was revoked. Sign in again to go on.");
   sessionStorage.removeItem(STORED);

@@ -1,25 +1,17 @@
 /**
- * The list of buckets, creating one, and how to connect a client.
+ * The list of buckets, and creating one.
  */
 
 import type { JSX } from "preact";
 import { Semaphore } from "../../base/semaphore.ts";
-import { pluralized, shellQuote, sizeText } from "../../base/text.ts";
-import type { ConsoleInfo } from "../../node/console/about.ts";
-import { REGION } from "../../s3/api/auth/keys.ts";
+import { pluralized, sizeText } from "../../base/text.ts";
 import { LOCK_ENABLED_HEADER } from "../../s3/api/lock/headers.ts";
 import type { BucketTotals } from "../../s3/api/own-operations.ts";
-import {
-  callS3,
-  fetchAbout,
-  fetchXml,
-  grantedPrefixes,
-  putSetting,
-  requireSession,
-} from "../api/session.ts";
+import { callS3, fetchXml, grantedPrefixes, putSetting, requireSession } from "../api/session.ts";
 import { Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
-import { Await, Copyable, Field, SafeText, Section, Table, timeText } from "../parts/elements.tsx";
+import { Field, SafeText, Table, timeText } from "../parts/elements.tsx";
 import { type Loaded, navigateTo, useLoad, usePages } from "../parts/state.ts";
+import { Connect } from "./connect.tsx";
 
 /** Limits usage requests to one at a time. For a bucket without a quota, the node scans rows for up to a second. */
 const counting = new Semaphore(1);
@@ -141,62 +133,5 @@ function CreateBucket(): JSX.Element {
         hint="Versions are kept, and can be locked. This cannot be turned off."
       />
     </Dialog>
-  );
-}
-
-function connectScript({ s3, hasOwnAuthority }: ConsoleInfo): string {
-  const trust = hasOwnAuthority ? " --ca-bundle ca-cert.pem" : "";
-  const copy = hasOwnAuthority
-    ? "mkdir -p ~/.mc/certs/CAs && cp ca-cert.pem ~/.mc/certs/CAs/\n"
-    : "";
-  const { accessKey, secretKey, sessionToken } = requireSession();
-  // A person from a provider has no other key than this temporary one.
-  const secret = sessionToken
-    ? `${shellQuote(secretKey)}\nexport AWS_SESSION_TOKEN=${shellQuote(sessionToken)}`
-    : "YOUR-SECRET-KEY";
-  const alias = sessionToken
-    ? `export MC_HOST_cairn="${s3?.replace("//", () => "//$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY:$AWS_SESSION_TOKEN@")}"`
-    : 'mc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"';
-  return `export S3_ENDPOINT=${shellQuote(s3 ?? "")}
-export AWS_ACCESS_KEY_ID=${shellQuote(accessKey)}
-export AWS_SECRET_ACCESS_KEY=${secret}
-export AWS_REGION=${REGION}
-
-aws --endpoint-url "$S3_ENDPOINT"${trust} s3 ls
-${copy}${alias}`;
-}
-
-export function Connect(): JSX.Element {
-  const { expiresMs } = requireSession();
-  return (
-    <Section title="Connect a client">
-      <p>
-        Any S3 client works, with path-style addressing and any region. This is the node's own S3
-        address. Behind a proxy or a published port, use that address instead.
-      </p>
-      {expiresMs && (
-        <p class="note">
-          This is your temporary key. Keep it secret. It has your rights until {timeText(expiresMs)}
-          .
-        </p>
-      )}
-      <Await for={useLoad(fetchAbout)}>
-        {(about) => (
-          <>
-            {about.hasOwnAuthority && (
-              <p class="note warn">
-                Every client must trust this cluster's own certificate authority.{" "}
-                <a href="ca-cert.pem" download>
-                  Download ca-cert.pem
-                </a>
-                . If your browser does not trust this page, compare it with what{" "}
-                <code>cairn tls ca</code> prints.
-              </p>
-            )}
-            <Copyable text={connectScript(about)} />
-          </>
-        )}
-      </Await>
-    </Section>
   );
 }
