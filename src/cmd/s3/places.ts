@@ -9,6 +9,7 @@ import { statOrNull } from "../../engine/client/copier/walk.ts";
 import { OtherStore } from "../../engine/client/other-store.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import type { Grant } from "../../engine/s3/api/auth/keys.ts";
+import { folderPrefixOf } from "../../engine/s3/api/buckets/place.ts";
 import { type CommandWords, Refusal } from "../cli/refusal.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoteIfUnsafe, splitObjectPath } from "./address.ts";
@@ -34,10 +35,10 @@ const BARE = /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](\/|$)/;
 export const isBucket = (place: Place): place is BucketPlace => "bucket" in place;
 export const hasScheme = (word: string): boolean => word.startsWith(SCHEME);
 
-/** The folder that a place names. `docs/2026` means the keys that begin with `2026/`, and so not `2026-old`. */
+/** The folder that a place names. */
 export const folderOf = ({ bucket, key }: BucketPlace): BucketPrefix => ({
   bucket,
-  prefix: key === "" || key.endsWith("/") ? key : `${key}/`,
+  prefix: folderPrefixOf(key),
 });
 
 /** Whether one of the two folders contains the other. */

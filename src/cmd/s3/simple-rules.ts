@@ -16,6 +16,7 @@ import {
 import { UNKNOWN_KEYS_HEADER } from "../../engine/s3/api/access/policy-operations.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
 import { settingDigestOf } from "../../engine/s3/api/buckets/if-setting.ts";
+import { placePrefixOf } from "../../engine/s3/api/buckets/place.ts";
 import {
   IF_SETTING_HEADER,
   jsonToXml,
@@ -31,7 +32,6 @@ import {
   S3_ERRORS,
   splitObjectPath,
 } from "./address.ts";
-import { folderOf } from "./places.ts";
 import { documentIn, putOf } from "./settings.ts";
 
 const EDIT_ATTEMPTS_MAX = 8;
@@ -46,7 +46,7 @@ const placeArg = {
 
 function placeIn(text: string): BucketPrefix {
   const { bucket, key } = splitObjectPath(text);
-  return key.endsWith("*") ? { bucket, prefix: key.slice(0, -1) } : folderOf({ bucket, key });
+  return { bucket, prefix: placePrefixOf(key) };
 }
 
 const placeText = ({ bucket, prefix }: BucketPrefix): string =>
