@@ -34,9 +34,10 @@ function benchOf(sources: Tree, targets: Tree, followsLinks = false) {
               `1 1 8:1 ${top} ${point.replaceAll(" ", "\\040")} rw - ext4 /dev/a rw\n`,
           )
           .join("");
-  const sync = async (plan: Partial<CopyPlan> = {}) => {
+  const sync = async (plan: Partial<CopyPlan> = {}, job = "") => {
     const copier = new Copier({
-      disks: new SourceDisks(from, join(root, "state"), read),
+      disks: new SourceDisks(from, job, join(root, "state"), read),
+      allowsNewSource: true,
       ...{ source, target, signal, filter: filterOf(), keeps: "same-content", deletesExtra: true },
       ...{ moves: false, isDryRun: false, report: async () => {}, ...plan },
     });
@@ -149,7 +150,7 @@ test.each<[string, Tree, Tree]>([
   ["a removed subfolder", filesOf("a", 5), { ...filesOf("a", 5), ...filesOf("old/", 10) }],
   ["a renamed subfolder", { a: "", ...filesOf("new/", 30) }, { a: "", ...filesOf("old/", 30) }],
   ["a deletion among empty files", filesOf("a", 1, ""), filesOf("a", 3, "")],
-])("%s needs no option", async (_, sources, saved) => {
+])("%s is within the limits", async (_, sources, saved) => {
   const { to, sync } = benchOf(sources, saved);
   await sync();
   expect(treeOf(to)).toEqual(sources);
@@ -208,6 +209,45 @@ test("most files may go only while the source is on the mounts of an earlier run
   await expect(sync()).rejects.toThrow("has only 11 files");
   machine.mounts[from] = "/";
   expect(await sync()).toMatchObject({ deleted: 200 });
+});
+
+const BY_DEFAULT = { allowsNewSource: false };
+const UNKNOWN = { code: "UNKNOWN_SOURCE" };
+const STRAYS = { ".keep": "", README: "the photos are here" };
+
+test("a directory that was never found complete deletes nothing, whatever ran from it before", async () => {
+  const saved = { ...STRAYS, ...filesOf("photo", 3) };
+  const { to, sync } = benchOf(STRAYS, saved);
+  await sync({ deletesExtra: false });
+  await sync({ deletesExtra: false, keeps: "none" });
+  await sync({ isDryRun: true });
+  await sync({ ...BY_DEFAULT, filter: filterOf("-photo*") }, "other patterns");
+  for (let run = 0; run < 2; run++) await expect(sync(BY_DEFAULT)).rejects.toMatchObject(UNKNOWN);
+  expect(treeOf(to)).toEqual(saved);
+});
+
+test.each<[string, Tree, Partial<CopyPlan>]>([
+  ["into an empty target", {}, { ...BY_DEFAULT, deletesExtra: false }],
+  ["with nothing to delete", STRAYS, BY_DEFAULT],
+  ["that was allowed to delete", { ...STRAYS, old: "" }, {}],
+])("after a sync %s, deletions need no option", async (_, saved, plan) => {
+  const { from, to, sync } = benchOf({ ...STRAYS, photo: "photo" }, saved);
+  await sync(plan);
+  rmSync(join(from, "photo"));
+  await sync(BY_DEFAULT);
+  expect(treeOf(to)).toEqual(STRAYS);
+});
+
+test("a container that finds another mount behind its folder deletes nothing", async () => {
+  const { from, to, sync, machine } = benchOf({ ...STRAYS, photo: "photo" }, {});
+  machine.mounts[from] = "/";
+  await sync(BY_DEFAULT);
+  machine.mounts[from] = "/mnt/photos";
+  rmSync(join(from, "photo"));
+  await expect(sync(BY_DEFAULT)).rejects.toMatchObject(UNKNOWN);
+  await sync({ deletesExtra: false });
+  await expect(sync(BY_DEFAULT)).rejects.toMatchObject(UNKNOWN);
+  expect(treeOf(to)).toHaveProperty("photo");
 });
 
 test("a record that is damaged or cannot be written stops no copy", async () => {

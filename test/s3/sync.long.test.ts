@@ -115,6 +115,14 @@ test.skipIf(process.getuid?.() !== 0)(
     const { status, stderr } = await sh(`cairn ${line}`);
     expect([status, await keysIn("photos")]).toEqual([3, [".keep", "README", "photo"]]);
     expect(stderr).toContain(`nothing is mounted on ${inWork("point")}`);
+    // Another user, or a container, has no record of the disk.
+    const asAnother = `export XDG_STATE_HOME=${inWork("other-state")};`;
+    await ok(`${asAnother} cairn ${line} --exclude photo; cairn s3 sync ./point s3://docs/point --delete
+      cairn s3 rm docs/point/ --recursive --yes`);
+    const unknown = await sh(`${asAnother} cairn ${line}`);
+    expect([unknown.status, await keysIn("photos")]).toEqual([3, [".keep", "README", "photo"]]);
+    await ok(asAnother + /`(cairn .* --allow-new-source)`/.exec(unknown.stderr)![1]!);
+    expect(await keysIn("photos")).toEqual([".keep", "README"]);
   },
 );
 

@@ -39,6 +39,7 @@ export const deleteOptions = [
     "allow-empty-source",
     "let --delete act although a folder of the source lacks its disk, or is nearly empty",
   ),
+  flag("allow-new-source", "let --delete act from a directory that no earlier sync has recorded"),
 ] as const;
 export const watchOptions = [
   { ...flag("watch", "keep copying each change of a bucket", "follow"), short: "w" },
@@ -101,6 +102,9 @@ function metadataIn(list: string): [string, string][] {
 
 type TypedLine = Pick<Context, "given" | "words">;
 
+const isPatternOption = ({ name }: { readonly name: string }): boolean =>
+  name === "exclude" || name === "include";
+
 const ADDRESS = /^(s3|https?):\/\//;
 
 /** The full address of a folder, with its final slash. */
@@ -118,6 +122,13 @@ function belowRoot(typed: string, roots: readonly string[]): string {
 /** The filter of --exclude and --include. A pattern may also begin with the full address of one of the folders. */
 export const filterIn = (line: TypedLine, folders: readonly Place[] = []): NameFilter =>
   nameFilterOf(rulesIn(line, folders, folders));
+
+/** Names what a copy does with its source: the target, and the patterns. */
+export const jobOf = ({ given }: TypedLine, target: Place): string =>
+  JSON.stringify([
+    rootOf(target),
+    ...given.filter(isPatternOption).map(({ name, value }) => [name, value]),
+  ]);
 
 /** The filter for one of the folders of a deletion. They may be written without s3://, and so may an --exclude. */
 export function folderFilterIn(
@@ -139,7 +150,7 @@ function rulesIn(
   folders: readonly Place[],
   allFolders: readonly Place[],
 ): FilterRule[] {
-  if (given.find(({ name }) => name === "exclude" || name === "include")?.name === "include") {
+  if (given.find(isPatternOption)?.name === "include") {
     const at = words.findIndex((word) => /^--include(=|$)/.test(word));
     const isExcludeAll = (word: string, place: number): boolean =>
       word === "--exclude=*" ||
@@ -151,26 +162,24 @@ function rulesIn(
     throw new Refusal("USAGE", message, [others.toSpliced(at, 0, "--exclude", "*")]);
   }
   const [localRoot] = folders.filter((each) => !isBucket(each)).map(rootOf);
-  return given
-    .filter(({ name }) => name === "exclude" || name === "include")
-    .map(({ name, value }) => {
-      const [includes, typed] = [name === "include", String(value)];
-      if (ADDRESS.test(belowRoot(typed, allFolders.map(rootOf))))
-        throw new EngineError(
-          "USAGE",
-          `--${name} ${quoteIfUnsafe(typed)} is below no folder that this command works on, so it would match nothing`,
-          { hint: `write the path below that folder, as in --${name} 'logs/*'` },
-        );
-      const pattern = belowRoot(typed, folders.map(rootOf));
-      if (
-        includes &&
-        localRoot !== undefined &&
-        /[^/]$/.test(pattern) &&
-        statOrNull(localRoot + pattern)?.isDirectory()
-      )
-        throw includesNoFile(words, typed);
-      return { includes, pattern };
-    });
+  return given.filter(isPatternOption).map(({ name, value }) => {
+    const [includes, typed] = [name === "include", String(value)];
+    if (ADDRESS.test(belowRoot(typed, allFolders.map(rootOf))))
+      throw new EngineError(
+        "USAGE",
+        `--${name} ${quoteIfUnsafe(typed)} is below no folder that this command works on, so it would match nothing`,
+        { hint: `write the path below that folder, as in --${name} 'logs/*'` },
+      );
+    const pattern = belowRoot(typed, folders.map(rootOf));
+    if (
+      includes &&
+      localRoot !== undefined &&
+      /[^/]$/.test(pattern) &&
+      statOrNull(localRoot + pattern)?.isDirectory()
+    )
+      throw includesNoFile(words, typed);
+    return { includes, pattern };
+  });
 }
 
 /** Refuses an --include of a directory's name, with which a copy would succeed and lack that directory. */

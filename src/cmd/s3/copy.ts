@@ -3,7 +3,7 @@
  */
 
 import { statSync } from "node:fs";
-import { EngineError } from "../../engine/base/errors.ts";
+import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { BucketSide } from "../../engine/client/copier/bucket.ts";
 import type { CopyPlan } from "../../engine/client/copier/copier.ts";
 import { DirectorySide } from "../../engine/client/copier/directory.ts";
@@ -18,7 +18,7 @@ import { retryPolicyOf } from "../cli/long-work.ts";
 import { commandLineOf, Refusal } from "../cli/refusal.ts";
 import type { AnyContext } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
-import { filterIn, headersIn, rejectVersionId } from "./copy-options.ts";
+import { filterIn, headersIn, jobOf, rejectVersionId } from "./copy-options.ts";
 import { displayOf, runCopier } from "./copy-output.ts";
 import {
   type BucketPlace,
@@ -96,9 +96,10 @@ function settingsOf(ctx: AnyContext, verb: CopyVerb) {
   const keeps = options["no-overwrite"] ? "all" : isSyncVerb(verb) ? compares : "none";
   const deletesExtra = options["delete"] === true;
   const allowsEmptySource = options["allow-empty-source"] === true;
+  const allowsNewSource = options["allow-new-source"] === true;
   return {
     display,
-    plan: { keeps, moves: verb === "mv", deletesExtra, allowsEmptySource },
+    plan: { keeps, moves: verb === "mv", deletesExtra, allowsEmptySource, allowsNewSource },
     reading: {
       signal,
       retry,
@@ -120,6 +121,12 @@ function settingsOf(ctx: AnyContext, verb: CopyVerb) {
     },
   } as const satisfies Record<string, object> & { plan: Partial<CopyPlan> };
 }
+
+/** The option that overrides each refusal of `--delete`. */
+const OPTION_OF_REFUSAL: Partial<Record<ErrorCode, string>> = {
+  EMPTY_SOURCE: "--allow-empty-source",
+  UNKNOWN_SOURCE: "--allow-new-source",
+};
 
 async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   const { from, to, verb, typed } = request;
@@ -155,7 +162,9 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   )
     await refuseUnsentChanges(ctx, { from, to, clientOf });
   const sides = { source: sideOf(from, reading), target: sideOf(to, writing) };
-  const disks = isBucket(from) ? undefined : new SourceDisks(from.path, stateFolder());
+  const disks = isBucket(from)
+    ? undefined
+    : new SourceDisks(from.path, jobOf(ctx, to), stateFolder());
   const advice =
     verb === "mirror" && writing.ifAbsent ? "; only --overwrite replaces what differs" : "";
   await runCopier(
@@ -171,9 +180,13 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
     { display, hasSummary: true, advice },
     (copier) => copier.copyTree(),
   ).catch((error: unknown) => {
-    if (!(error instanceof EngineError) || error.code !== "EMPTY_SOURCE") throw error;
-    const line = commandLineOf(corrected(typed, { option: "--allow-empty-source" }));
-    const cause = isBucket(from) ? "check the source's name" : "mount the source's disk";
+    if (!(error instanceof EngineError)) throw error;
+    const option = OPTION_OF_REFUSAL[error.code];
+    if (option === undefined) throw error;
+    const line = commandLineOf(corrected(typed, { option }));
+    const cause = isBucket(from)
+      ? "check the source's name"
+      : "check that the source's disk is mounted";
     const hint = `${cause}; if those files are meant to go, run \`${line}\``;
     throw new EngineError(error.code, error.message, { hint });
   });

@@ -208,7 +208,7 @@ const s3Sync: CommandSpec = {
   finishesUnread: true,
   summary: "Copy what is new or changed in a directory or prefix",
   details:
-    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a folder of the source looks like a disk that is not mounted, or if a listing or a copy failed. Another store's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. With --watch, a restart goes on where it stopped, and `cairn status` shows the lag. Name several nodes of another store with commas between them.",
+    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a folder of the source may be a disk that is not mounted, or if a listing or a copy failed. Another store's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. With --watch, a restart goes on where it stopped, and `cairn status` shows the lag. Name several nodes of another store with commas between them.",
   args: [
     {
       name: "source",
@@ -226,7 +226,7 @@ const s3Sync: CommandSpec = {
     ...headerOptions,
     ...SHARED_OPTIONS,
   ],
-  errors: [...WRITE_ERRORS, "EMPTY_SOURCE"],
+  errors: [...WRITE_ERRORS, "EMPTY_SOURCE", "UNKNOWN_SOURCE"],
   hints: STORE_HINTS,
   examples: [
     "cairn s3 sync ./site s3://docs/site",

@@ -49,6 +49,14 @@ export const copierMutants: readonly Mutant[] = [
   ]),
   bug("missing-disk-deletes", "while its disk is away", ["unmountedPoint !== null", "false"]),
   bug("other-mounts-trusted", "most files may go only", ["disks?.isAsBefore() ?? true", "true"]),
+  bug("unknown-source-deletes", "never found complete", ["«lostCount === 0» ||", "true"]),
+  bug("partial-source-recorded", "never found complete", ["!comparison.hasExtra", "true"]),
+  bug("unlisted-target-recorded", "never found complete", ["(«this.listsTarget()» &&", "true"]),
+  bug("other-job-trusted", "never found complete", ["Bun.hash(«job»)", '""']),
+  bug("new-mount-inherits-trust", "finds another mount", [
+    "new Set(«this.remembered.some(this.isReplaced)»",
+    "false",
+  ]),
   bug("ignores-lost-files", "is refused twice", [
     "lost.count > LOST_COUNT_RATIO_MAX * held.count",
     "false",

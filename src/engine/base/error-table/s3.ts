@@ -39,6 +39,13 @@ export const s3Errors = {
     "a folder of the source lacks its disk, or has too little for what --delete would remove",
     "mount the source's disk, or check its path and the patterns; --allow-empty-source deletes all the same",
   ),
+  UNKNOWN_SOURCE: row(
+    3,
+    404,
+    false,
+    "--delete would remove files, and nothing shows that the source's directory is on the right disk",
+    "check that the source's disk is mounted; --allow-new-source then deletes, and records the disk",
+  ),
   S3_PROOF: row(
     7,
     422,

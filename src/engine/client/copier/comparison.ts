@@ -25,16 +25,24 @@ export type Doubt = {
 };
 
 export class Comparison {
+  /** Whether the target has a file that the source lacks. */
+  hasExtra = false;
+  private readonly deletesExtra: boolean;
   private readonly held = new Map<string, Held>();
   private readonly extras: Entry[] = [];
   private readonly gaps = new Set<string>();
+
+  constructor(deletesExtra: boolean) {
+    this.deletesExtra = deletesExtra;
+  }
 
   /** Takes what the source and the target have under one name. */
   add(found: Entry | Gap | null, existing: Entry | Gap | null): void {
     if (found === null) {
       // A folder's marker stays, since a directory's listing has no such name.
-      if (existing !== null && !isGap(existing) && !isMarker(existing.name))
-        this.extras.push(existing);
+      if (existing === null || isGap(existing) || isMarker(existing.name)) return;
+      this.hasExtra = true;
+      if (this.deletesExtra) this.extras.push(existing);
     } else if (isGap(found)) this.gaps.add(found.name.replace(/\/$/, ""));
     else if (!isMarker(found.name))
       for (const folder of foldersAbove(found.name)) {
@@ -45,7 +53,7 @@ export class Comparison {
       }
   }
 
-  /** The files of the target that the source lacks. */
+  /** The files of the target that the source lacks, if they are to be deleted. */
   absent(): Entry[] {
     return this.extras.filter(({ name }) => !isInGap(name, this.gaps));
   }

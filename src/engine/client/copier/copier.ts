@@ -50,6 +50,8 @@ export type CopyPlan = {
   readonly deletesExtra: boolean;
   /** Lets `deletesExtra` act although a folder of the source looks like a disk that is not mounted. */
   readonly allowsEmptySource?: boolean;
+  /** Lets `deletesExtra` act although no earlier copy found the source whole on its present mounts. */
+  readonly allowsNewSource?: boolean;
   /** The disks of a source that is a directory. */
   readonly disks?: SourceDisks | undefined;
   readonly isDryRun: boolean;
@@ -84,10 +86,9 @@ export class Copier {
 
   /** Copies all that the filter accepts. A name that fails is reported and counted, and the others go on. */
   async copyTree(): Promise<void> {
-    const { source, target, filter, keeps, deletesExtra, allowsEmptySource, signal } = this.plan;
-    // The target is listed only if it matters what it has.
-    const kept = keeps !== "none" || deletesExtra ? target.list(filter) : null;
-    const comparison = new Comparison();
+    const { source, target, filter, deletesExtra, allowsEmptySource, signal } = this.plan;
+    const kept = this.listsTarget() ? target.list(filter) : null;
+    const comparison = new Comparison(deletesExtra);
     let jobs: Job[] = [];
     let mayCopy = !deletesExtra || allowsEmptySource === true;
     for await (const [found, other] of pairsOf(source.list(filter), kept)) {
@@ -95,7 +96,7 @@ export class Copier {
       const existing = other === null || isGap(other) ? null : other;
       if (other !== null && isGap(other) && typeof other.why !== "string")
         await this.fail(other.why);
-      comparison.add(found, deletesExtra ? other : null);
+      comparison.add(found, other);
       if (found === null) continue;
       if (isGap(found)) {
         const { name, why } = found;
@@ -134,9 +135,14 @@ export class Copier {
     if (batch.length > 0) await flush();
   }
 
+  /** The target is listed only if it matters what it has. */
+  private listsTarget(): boolean {
+    return this.plan.keeps !== "none" || this.plan.deletesExtra;
+  }
+
   private async compareAll(): Promise<Comparison> {
-    const { source, target, filter, signal } = this.plan;
-    const comparison = new Comparison();
+    const { source, target, filter, deletesExtra, signal } = this.plan;
+    const comparison = new Comparison(deletesExtra);
     for await (const [found, other] of pairsOf(source.list(filter), target.list(filter))) {
       signal.throwIfAborted();
       comparison.add(found, other);
@@ -144,14 +150,28 @@ export class Copier {
     return comparison;
   }
 
-  /** Throws EMPTY_SOURCE if a folder of the source may be a disk that is not mounted. Otherwise it records the source's disks. */
+  /** Throws if a folder of the source may be a disk that is not mounted. Otherwise it records the source's disks. */
   private async checkSource(comparison: Comparison): Promise<void> {
-    const { disks, allowsEmptySource, deletesExtra, isDryRun } = this.plan;
+    const { disks, allowsEmptySource = false, deletesExtra, isDryRun } = this.plan;
     disks?.look();
-    const doubt = allowsEmptySource === true ? null : comparison.doubtIn(disks);
+    if (!allowsEmptySource) this.refuseDoubtfulSource(comparison);
+    if (isDryRun) return;
+    await disks?.remember(comparison.folders(), {
+      isWhole: deletesExtra || (this.listsTarget() && !comparison.hasExtra),
+      forgetsMissing: deletesExtra && allowsEmptySource,
+    });
+  }
+
+  private refuseDoubtfulSource(comparison: Comparison): void {
+    const { source, target, disks, allowsNewSource = false } = this.plan;
+    const doubt = comparison.doubtIn(disks);
     if (doubt !== null) throw this.refusalOf(doubt);
-    if (!isDryRun)
-      await disks?.remember(comparison.folders(), deletesExtra && allowsEmptySource === true);
+    const lostCount = comparison.absent().length;
+    if (lostCount === 0 || allowsNewSource || disks === undefined || disks.isAsBefore()) return;
+    throw new EngineError(
+      "UNKNOWN_SOURCE",
+      `--delete would remove ${pluralized(lostCount, "file")} from ${target.placeOf("")}, and no earlier sync by this user found ${source.placeOf("")} complete on its present disk`,
+    );
   }
 
   private refusalOf({ folder, held, lost, unmountedPoint }: Doubt): EngineError {
