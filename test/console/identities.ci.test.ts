@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Page } from "playwright-core";
+import type { Locator, Page, Route } from "playwright-core";
 import { signedHeaders } from "../../src/engine/console/api/sign.ts";
 import { killProcesses } from "../cluster/cluster.ts";
 import type { Keys } from "../s3/cluster.ts";
@@ -24,6 +24,8 @@ const browserTest = (name: string, work: () => Promise<void>): void =>
 const tabs = (): Promise<string[]> => page.locator("header nav a").allTextContents();
 const row = (name: string) =>
   page.locator("tbody tr", { has: page.locator(`th bdi:text-is("${name}")`) });
+const keyRow = (id: string) =>
+  page.locator("tbody tr", { has: page.locator(`th :text-is("${id}")`) });
 const box = (name: string) => page.getByLabel(name, { exact: true });
 
 async function open(tab: string): Promise<void> {
@@ -36,7 +38,18 @@ async function confirm(verb: string): Promise<void> {
   await page.locator("dialog").waitFor({ state: "detached" });
 }
 
-async function signIn(login: Keys | "admin token"): Promise<void> {
+/** Presses the dialog's button, reads the refusal, and closes the dialog. */
+async function refused(verb: string, words: string): Promise<void> {
+  await press(page.locator("dialog"), verb);
+  await shows(page, "dialog [role=alert]", words);
+  await confirm("Cancel");
+}
+
+const problemIn = (field: Locator): Promise<string> =>
+  field.evaluate((input: HTMLInputElement) => input.validationMessage);
+
+async function signIn(login: Keys | "admin token", isKept = false): Promise<void> {
+  if (page.url().startsWith(live.url)) await page.evaluate("sessionStorage.clear()");
   await page.goto("about:blank");
   await page.goto(live.url);
   if (login === "admin token") {
@@ -45,6 +58,7 @@ async function signIn(login: Keys | "admin token"): Promise<void> {
   } else {
     await page.getByLabel("Access key").fill(login.accessKey);
     await page.getByLabel("Secret key").fill(login.secretKey);
+    await page.getByLabel("Stay signed in").setChecked(isKept);
   }
   await page.keyboard.press("Enter");
   await page.locator("header").waitFor();
@@ -106,7 +120,7 @@ browserTest("that user's key makes a policy, a group and a user", async () => {
   await box("Name").fill("own-folder");
   await page.getByLabel("Document").fill('{"Statement": [{"Effect": "Perhaps"}]}');
   await press(page.locator("dialog"), "Create");
-  await page.locator("dialog [role=alert]").waitFor();
+  expect(await problemIn(page.getByLabel("Document"))).toBe("Effect must be Allow or Deny.");
   await page.getByLabel("Document").fill(homePolicy("aws:username"));
   await confirm("Create");
   await open("Groups");
@@ -158,10 +172,14 @@ browserTest("health is for admin:ServerInfo, and a key reaches no other admin ro
   await shows(page, "#addresses", live.ready.log.vkey);
 });
 
-browserTest("an edit keeps what somebody else has attached meanwhile", async () => {
+browserTest("an edit is refused if somebody else has attached a policy meanwhile", async () => {
   await open("Users");
   await press(row("ada"), "Edit");
   await run("s3", "policy", "attach", "writeonly", "--user", "ada");
+  await box("diagnostics").check();
+  await refused("Save", "The user ada was changed meanwhile.");
+  await shows(row("ada"), "td", /^writeonly$/);
+  await press(row("ada"), "Edit");
   await box("diagnostics").check();
   await box("staff").uncheck();
   await confirm("Save");
@@ -172,6 +190,10 @@ browserTest("an edit keeps what somebody else has attached meanwhile", async () 
   await confirm("Disable");
   await shows(row("ada"), ".badge", "disabled");
   expect(await statusesOf(ADA, ["overview"])).toEqual([403]);
+  await run("s3", "policy", "detach", "writeonly", "--user", "ada");
+  await press(row("ada"), "Enable");
+  await refused("Enable", "The user ada was changed meanwhile.");
+  await shows(row("ada"), "td", /^diagnostics$/);
   await press(row("ada"), "Enable");
   await confirm("Enable");
 });
@@ -186,24 +208,179 @@ browserTest("a stale page replaces no policy that somebody else has changed", as
   });
   await run("s3", "policy", "create", "stale", wide);
   await open("Policies");
-  await press(row("stale"), "Edit");
+  await row("stale").waitFor();
   await run("s3", "policy", "update", "stale", narrow);
-  await press(page.locator("dialog"), "Save");
-  await shows(page, "dialog [role=alert]", "Somebody has changed this setting meanwhile.");
-  await confirm("Cancel");
+  await press(row("stale"), "Edit");
+  await refused("Save", "The policy stale was changed meanwhile.");
   await row("stale").getByText("docs/*").waitFor({ state: "attached" });
   await press(row("stale"), "Edit");
   await confirm("Save");
   expect(await run("s3", "policy", "show", "stale")).toContain("docs/*");
+  await press(row("stale"), "Delete");
+  await run("s3", "policy", "update", "stale", wide);
+  await refused("Delete", "The policy stale was changed meanwhile.");
+  await press(row("stale"), "Edit");
   await run("s3", "policy", "delete", "stale", "--yes");
+  await refused("Save", "The policy stale was deleted meanwhile.");
+  await row("stale").waitFor({ state: "detached" });
 });
+
+browserTest("a stale page revives no user and no group", async () => {
+  await run("s3", "user", "create", "gone");
+  await run("s3", "group", "create", "gone", "--policy", "readonly");
+  for (const [tab, kind, ticked] of [
+    ["Users", "user", "readwrite"],
+    ["Groups", "group", "ada"],
+  ]) {
+    await open(tab);
+    await press(row("gone"), "Edit");
+    await run("s3", kind, "delete", "gone", "--yes");
+    if (kind === "user") await page.getByLabel("Secret key").fill("a secret of nobody");
+    await box(ticked).check();
+    await refused("Save", `The ${kind} gone was deleted meanwhile.`);
+    expect(await run("s3", kind, "list")).not.toContain("gone");
+  }
+});
+
+browserTest(
+  "an interrupted create leaves no user or a whole one, and can be repeated",
+  async () => {
+    await open("Users");
+    await createUser({ accessKey: "eve/1", secretKey: "short" }, "readwrite", "staff");
+    expect(await problemIn(box("Name"))).toContain("invalid access key");
+    expect(await problemIn(page.getByLabel("Secret key"))).toContain("8 to 128 bytes");
+    await box("Name").fill("eve");
+    await page.getByLabel("Secret key").fill("the secret of eve");
+    for (const arrives of [false, true]) {
+      const lost = Promise.withResolvers<void>();
+      const lose = async (route: Route): Promise<void> => {
+        const url = route.request().url().replace("console.test", "127.0.0.1");
+        if (arrives) await route.fetch({ url });
+        lost.resolve(await route.abort());
+      };
+      await page.route(/cairn-user/, lose, { times: 1 });
+      await press(page.locator("dialog"), "Create");
+      await lost.promise;
+      await page.locator("dialog [role=alert]").waitFor();
+      const line = (await run("s3", "user", "list")).match(/^eve .*/m)?.[0].split(/ +/);
+      expect(line).toEqual(arrives ? ["eve", "active", "readwrite", "staff"] : undefined);
+    }
+    await confirm("Create");
+  },
+);
+
+browserTest("the tab goes on after its user has changed its own secret", async () => {
+  await signIn(BOSS, true);
+  await open("Users");
+  await press(row("boss"), "Edit");
+  BOSS.secretKey = "the next secret of boss";
+  await page.getByLabel("Secret key").fill(BOSS.secretKey);
+  await box("diagnostics").check();
+  await confirm("Save");
+  await shows(row("boss"), "td", "consoleAdmin, diagnostics");
+  await page.reload();
+  await shows(row("boss"), "td", "consoleAdmin, diagnostics");
+  expect(await statusesOf(BOSS, ["overview"])).toEqual([200]);
+});
+
+browserTest("the policy template lets a user browse and read a bucket", async () => {
+  const file = join(live.bench.folder, "hello.txt");
+  writeFileSync(file, "hello there");
+  await run("s3", "put", file, "home/hello.txt");
+  await open("Policies");
+  await press(page, "Create policy");
+  await box("Name").fill("reader");
+  const field = page.getByLabel("Document");
+  expect(await problemIn(field)).toContain("No bucket can be named BUCKET.");
+  await field.fill((await field.inputValue()).replaceAll("BUCKET", "home"));
+  await confirm("Create");
+  await signIn(
+    JSON.parse(await run("s3", "user", "create", "reader", "--policy", "reader", "--json")),
+  );
+  await page.getByRole("link", { name: "hello.txt" }).click();
+  await shows(page, "pre.preview", "hello there");
+  await page.getByRole("link", { name: "Buckets" }).click();
+  await shows(page, "tbody", "home");
+  expect(await page.getByRole("alert").allTextContents()).toEqual([]);
+});
+
+browserTest(
+  "a key's prefix is a folder unless it ends in a star, and an edit keeps it",
+  async () => {
+    const grants = async () =>
+      (await run("s3", "key", "list", "--json"))
+        .trim()
+        .split("\n")
+        .map((line) => JSON.parse(line))
+        .find(({ name }) => name === "places").grants;
+    await signIn("admin token");
+    await open("Keys");
+    await press(page, "Create key");
+    await box("Name").fill("places");
+    await page.getByLabel("Bucket, or").fill("Home");
+    expect(await problemIn(page.getByLabel("Bucket, or"))).toBe("No bucket can be named Home.");
+    await page.getByLabel("Bucket, or").fill("home");
+    await page.getByLabel("Prefix").fill("photos");
+    await box("configure").check();
+    expect(await problemIn(box("configure"))).toContain("only for a whole bucket");
+    await box("configure").uncheck();
+    await press(page, "Add grant");
+    await page.getByLabel("Bucket, or").last().fill("home");
+    await page.getByLabel("Prefix").last().fill("log*");
+    await press(page.locator("dialog"), "Create");
+    await confirm("Close");
+    expect(await grants()).toEqual(["home/photos/*:rl", "home/log*:rl"]);
+    await press(row("places"), "Edit");
+    await box("write").last().check();
+    await confirm("Save");
+    expect(await grants()).toEqual(["home/photos/*:rl", "home/log*:rlw"]);
+  },
+);
+
+browserTest("a stale page gives a key no right back, and does not delete it", async () => {
+  await shows(row("places"), "td", "read, write, list");
+  const id = await row("places").locator("th p").textContent();
+  await run("s3", "key", "update", id, "--grant", "home:r");
+  await press(row("places"), "Edit");
+  await box("Name").fill("renamed");
+  await refused("Save", "somebody else has changed");
+  await press(row("places"), "Delete");
+  await run("s3", "key", "update", id, "--name", "needed");
+  await refused("Delete", "somebody else has changed");
+  await shows(row("needed"), "td", /^home read$/);
+  await press(row("needed"), "Delete");
+  await confirm("Delete");
+  await row("needed").waitFor({ state: "detached" });
+});
+
+browserTest(
+  "the list of keys shows each end, and a user that it deletes frees its name",
+  async () => {
+    const account = async (life: string): Promise<string> =>
+      JSON.parse(await run("s3", "key", "create", "--parent", "eve", "--expires", life, "--json"))
+        .accessKey;
+    const [ended, lasting] = [await account("1ms"), await account("30d")];
+    await signIn("admin token");
+    await open("Keys");
+    await shows(keyRow(ended), ".badge", "expired");
+    await shows(keyRow(lasting), "td", /Valid until \d{4}-/);
+    expect(await keyRow(lasting).locator(".badge").count()).toBe(0);
+    await press(keyRow("eve"), "Delete");
+    await shows(page, "dialog h2", "Delete this user");
+    await confirm("Delete");
+    await open("Users");
+    await createUser({ accessKey: "eve", secretKey: "the secret of eve" });
+    await confirm("Create");
+    await row("eve").waitFor();
+  },
+);
 
 browserTest("a deletion names the service accounts that end with it", async () => {
   const { accessKey } = JSON.parse(await run("s3", "key", "create", "--parent", "ada", "--json"));
   await signIn("admin token");
   for (const tab of ["Keys", "Users"]) {
     await open(tab);
-    await press(page.locator("tbody tr", { has: page.locator('th :text-is("ada")') }), "Delete");
+    await press(keyRow("ada"), "Delete");
     await shows(page, "dialog", `These service accounts end with it: ${accessKey}.`);
     await confirm(tab === "Keys" ? "Cancel" : "Delete");
   }

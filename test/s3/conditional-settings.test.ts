@@ -1,11 +1,9 @@
 /** An edit of a setting is conditional on what its client has read, at the gateway and at the leader. */
 import { expect, test } from "bun:test";
 import { Future, toPromise } from "../../src/engine/host/task.ts";
-import { updateKey } from "../../src/engine/s3/admin/keys.ts";
 import { commit } from "../../src/engine/s3/chunks/deps.ts";
 import { commands } from "../../src/engine/s3/metadata/commands.ts";
 import { rowKeys } from "../../src/engine/s3/metadata/schema.ts";
-import { signRaw } from "./cluster.ts";
 import { Bench, policy, statement } from "./identity/bench.ts";
 import { inBucket } from "./master.ts";
 
@@ -64,39 +62,4 @@ test("a leader of 0.8.0, which knows no guard, still takes the edit", async () =
   const edit = { kind: "configure", ...inBucket, name: "cors", json: "[]" };
   await toPromise(commit({ ask }, { ...edit, ifRow: master.rows.guardOf(key) }));
   expect(master.rows.has(key)).toBe(true);
-});
-
-test("a stale page gives a key no grant back", async () => {
-  const bench = new Bench();
-  const { accessKey } = bench.standalone("KEY", ["docs:rw"]);
-  const update = (grants: string[], ifGrants: string[]) =>
-    toPromise(updateKey(bench.editor, { accessKey, grants, ifGrants }));
-  await update(["docs:r"], ["docs:rw"]);
-  const conflict = { code: "S3_CONFLICT" };
-  await expect(update(["docs:rwl"], ["docs:rw"])).rejects.toMatchObject(conflict);
-  bench.beforeCommit = () =>
-    bench.master.run({ kind: "update-key", accessKey, grants: ["docs:l"], name: null });
-  await expect(update(["docs:rl"], ["docs:r"])).rejects.toMatchObject(conflict);
-});
-
-test("a stale page replaces no named policy, and no user that was created meanwhile", async () => {
-  const bench = new Bench();
-  const ADMIN = "PUT /minio/admin/v3";
-  const [wide, narrow] = ["*", "docs/*"].map((path) =>
-    JSON.stringify(policy(statement("Allow", "s3:GetObject", path))),
-  );
-  const save = (body, old) =>
-    bench.code(bench.root, `${ADMIN}/add-canned-policy?name=p`, { body, headers: ifRead(old) });
-  expect([await save(wide, null), await save(narrow, wide), await save(wide, wide)]).toEqual([
-    "ok",
-    "ok",
-    "PreconditionFailed",
-  ]);
-  const request = signRaw("http://localhost", bench.root, {
-    ...{ method: "PUT", path: "/minio/admin/v3/add-user?accessKey=ada" },
-    headers: { ...ifRead(null), "x-cairn-admin": "1" },
-    body: JSON.stringify({ secretKey: "a-secret-of-ada" }),
-  });
-  const create = async () => (await bench.answer({ ...request, isFromConsole: true })).code;
-  expect([await create(), await create()]).toEqual(["ok", "PreconditionFailed"]);
 });

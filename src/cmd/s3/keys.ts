@@ -4,13 +4,11 @@
 
 import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
-import type { accessKey } from "../../engine/admin/answers.ts";
+import { expiryText, withStates } from "../../engine/admin/key-state.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import type { ReceivedJson } from "../../engine/base/shape.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/api/auth/keys.ts";
-import { isDroppedKey } from "../../engine/s3/metadata/dropped-key.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -212,20 +210,6 @@ export const keyUpdate = command({
   },
 });
 
-function stateOf(
-  { isRevoked, isRoot, isUnreadable, wasRoot, identity, name }: ReceivedJson<typeof accessKey>,
-  isParentOff: boolean,
-): string {
-  if (isRevoked) return "revoked";
-  if (identity?.isDisabled ?? isDroppedKey({ name })) return "disabled";
-  if (isParentOff) return "parent-off";
-  if ((identity?.expiresMs ?? Number.POSITIVE_INFINITY) <= Date.now()) return "expired";
-  return isRoot ? "root" : isUnreadable ? "unreadable" : wasRoot ? "old-root" : "active";
-}
-
-const endText = (expiresMs: number | null): string =>
-  expiresMs === null ? "never" : (new Date(expiresMs).toJSON()?.replace(/\.\d+Z$/, "Z") ?? "never");
-
 export const keyList = command({
   name: "s3 key list",
   summary: "List the access keys, with their grants, parents, policies and expiry",
@@ -236,26 +220,17 @@ export const keyList = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     const { keys } = await requestCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
-    const off = new Set(
-      keys
-        .filter((key) => key.identity?.isDisabled ?? isDroppedKey(key))
-        .map(({ accessKey }) => accessKey),
-    );
     const hasUsers = keys.some(({ identity }) => identity !== undefined);
     const ofUsers = (...cells: string[]): string[] => (hasUsers ? cells : []);
     const hasEnds = keys.some(({ identity }) => identity?.expiresMs != null);
-    const rows = keys.map(({ identity, ...key }) => [
-      ...[
-        key.accessKey,
-        stateOf({ ...key, identity }, off.has(identity?.parent ?? "")),
-        grantsText(key),
-      ],
+    const rows = withStates(keys, Date.now()).map(({ identity, ...key }) => [
+      ...[key.accessKey, key.state, grantsText(key)],
       ...ofUsers(
         identity?.parent ?? "",
         identity?.inlinePolicy ? "(inline)" : namesText(identity?.policies ?? []),
         namesText(identity?.groups ?? []),
       ),
-      ...(hasEnds ? [endText(identity?.expiresMs ?? null)] : []),
+      ...(hasEnds ? [expiryText(identity?.expiresMs ?? null)] : []),
       key.name ?? "",
     ]);
     const header = ["KEY", "STATE", "GRANTS", ...ofUsers("PARENT", "POLICIES", "GROUPS")];

@@ -325,7 +325,11 @@ export const ROUTES = {
       node: { id: text, fingerprint: text },
     },
   },
-  "GET /s3/keys": { answer: { keys: list(accessKey) }, answerBytesMax: 64 * MIB },
+  "GET /s3/keys": {
+    query: ["digests"],
+    answer: { keys: list(accessKey) },
+    answerBytesMax: 64 * MIB,
+  },
   "POST /s3/keys": {
     ...S3_POST,
     body: { grants: texts },
@@ -369,10 +373,14 @@ export const ROUTES = {
   },
   "POST /s3/update-key": {
     ...S3_POST,
-    body: { accessKey: text, grants: optional(texts), ifGrants: optional(texts), name: someText },
+    body: { accessKey: text, grants: optional(texts), name: someText, ifDigest: someText },
     answer: { accessKey: text, grants: texts },
   },
-  "POST /s3/revoke": { ...S3_POST, body: { accessKey: text }, answer: { isRoot: someFlag } },
+  "POST /s3/revoke": {
+    ...S3_POST,
+    body: { accessKey: text, ifDigest: someText, freesName: someFlag },
+    answer: { isRoot: someFlag },
+  },
   "POST /s3/rotate-secret": {
     ...S3_POST,
     body: { acceptsLoss: someFlag },

@@ -14,8 +14,53 @@ export const s3Mutants: readonly Mutant[] = [
   },
   {
     name: "s3.stale-setting-restores-grant",
-    test: ["s3/conditional-settings", "no grant back"],
-    edits: [["JSON.stringify(ifGrants) !== JSON.stringify(read().grants)", "false"]],
+    test: ["s3/identity/stale-edits", "no grant back"],
+    edits: [["ifDigest !== undefined && ifDigest !== row.digest", "false"]],
+  },
+  {
+    name: "s3.stale-key-passes-leader",
+    test: ["s3/identity/stale-edits", "no grant back"],
+    edits: [["ifDigest === undefined ? undefined : row", "undefined"]],
+  },
+  {
+    name: "s3.stale-key-list-deletes-user",
+    test: ["s3/identity/stale-edits", "the list of keys"],
+    edits: [["(ifDigest ?? digest) !== digest", "false"]],
+  },
+  {
+    name: "s3.stale-edit-of-identity",
+    test: ["s3/identity/stale-edits", "does nothing to a user"],
+    edits: [["!isOutdated || directory.writes().length === 0", "true"]],
+  },
+  {
+    name: "s3.stale-edit-ignores-members",
+    test: ["s3/identity/stale-edits", "does nothing to a group"],
+    edits: [
+      [
+        "[row.isDisabled, row.policies, directory.members().get(name)]",
+        "[row.isDisabled, row.policies]",
+      ],
+    ],
+  },
+  {
+    name: "s3.whole-edit-sets-any-secret",
+    test: ["s3/identity/stale-edits", "action of each part"],
+    edits: [["if («secret !== undefined») requireMaySetSecret", "false"]],
+  },
+  {
+    name: "s3.whole-edit-attaches-any-policy",
+    test: ["s3/identity/stale-edits", "action of each part"],
+    edits: [['differs("policies")', "false"]],
+  },
+  {
+    name: "s3.whole-edit-joins-any-group",
+    test: ["s3/identity/stale-edits", "action of each part"],
+    edits: [['differs("links")', "false"]],
+  },
+  {
+    name: "s3.whole-edit-leaves-any-group",
+    test: ["s3/identity/stale-edits", "action of each part"],
+    edits: [["!new Set(old.links).isSubsetOf(new Set(wanted.links))", "false"]],
   },
   {
     name: "table.reused-block-still-queued",

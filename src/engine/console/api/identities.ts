@@ -1,8 +1,10 @@
 /**
  * Users, groups and policies, through MinIO's admin API. The gateway decides who may change them.
+ * Each change is one request, which names the state that the page has shown.
  */
-import { RequestFailure } from "./send.ts";
-import { callOperation } from "./session.ts";
+import { IF_SETTING_HEADER, NO_SETTING } from "../../s3/api/buckets/setting-json.ts";
+import { callOperation, noteNewSecret } from "./session.ts";
+import type { StringMap } from "./sign.ts";
 
 export type HolderKind = "user" | "group";
 /** A user or a group. */
@@ -12,9 +14,12 @@ export type Holder = {
   readonly policies: readonly string[];
   /** A user's groups, or a group's members. */
   readonly links: readonly string[];
+  /** The node's name for the state that was read. */
+  readonly digest: string;
 };
 type Info = Partial<
-  Record<"status" | "policy" | "policyName", string> & Record<"memberOf" | "members", string[]>
+  Record<"status" | "policy" | "policyName" | "digest", string> &
+    Record<"memberOf" | "members", string[]>
 >;
 
 const holderOf = (name: string, info: Info): Holder => ({
@@ -22,7 +27,11 @@ const holderOf = (name: string, info: Info): Holder => ({
   isDisabled: info.status === "disabled",
   policies: (info.policyName ?? info.policy)?.match(/[^,]+/g) ?? [],
   links: info.memberOf ?? info.members ?? [],
+  digest: info.digest ?? "",
 });
+
+/** The state from which a new user or group begins. */
+export const NOBODY: Holder = holderOf("", { digest: NO_SETTING });
 
 export const listUsers = async (): Promise<Holder[]> =>
   Object.entries(await callOperation<Record<string, Info>>("GET list-users")).map(([name, info]) =>
@@ -43,47 +52,35 @@ export const NAMES_OF = {
   policy: async (): Promise<string[]> => (await listPolicies()).map(([name]) => name),
 };
 
-/** The API creates and replaces with one operation, so a new name is checked first. */
-export async function mustBeNew(kind: keyof typeof NAMES_OF, name: string): Promise<void> {
-  if ((await NAMES_OF[kind]()).includes(name))
-    throw new Error(`The ${kind} ${name} exists already. Edit it instead.`);
+const ifUnchanged = ({ digest }: Holder): StringMap => ({ [IF_SETTING_HEADER]: digest });
+
+/** Saves a user or a group whole. An empty `secretKey` keeps the present one. */
+export async function saveHolder(
+  kind: HolderKind,
+  holder: Holder,
+  secretKey: string,
+): Promise<void> {
+  const { name, policies, links } = holder;
+  await callOperation(
+    `PUT cairn-${kind}`,
+    { name },
+    { policies, links, secretKey },
+    ifUnchanged(holder),
+  );
+  if (secretKey) noteNewSecret(name, secretKey);
 }
 
-/** Adds or removes members. Adding creates the group, and removing none deletes it. */
-export const updateMembers = (
-  group: string,
-  members: readonly string[],
-  isRemove: boolean,
-): Promise<void> => callOperation("PUT update-group-members", {}, { group, members, isRemove });
+export const deleteHolder = (kind: HolderKind, holder: Holder): Promise<void> =>
+  kind === "user"
+    ? callOperation("DELETE remove-user", { accessKey: holder.name }, "", ifUnchanged(holder))
+    : callOperation("DELETE cairn-group", { name: holder.name }, "", ifUnchanged(holder));
 
-export async function deleteHolder(kind: HolderKind, { name, links }: Holder): Promise<void> {
-  if (kind === "user") return callOperation("DELETE remove-user", { accessKey: name });
-  if (links.length > 0) await updateMembers(name, links, true);
-  await updateMembers(name, [], true);
-}
-
-export const toggleHolder = (kind: HolderKind, { name, isDisabled }: Holder): Promise<void> =>
-  callOperation(`PUT set-${kind}-status`, {
+/** Disabling has no condition. It undoes nothing, and a user must not escape it by changing its secret. */
+export function toggleHolder(kind: HolderKind, holder: Holder): Promise<void> {
+  const { name, isDisabled } = holder;
+  const query = {
     [kind === "user" ? "accessKey" : "group"]: name,
     status: isDisabled ? "enabled" : "disabled",
-  });
-
-/** Sends only the differences, so that it undoes nobody else's change. It adds first, so that no Deny lapses. */
-export async function changeHolder(kind: HolderKind, old: Holder, wanted: Holder): Promise<void> {
-  const { name } = wanted;
-  for (const isRemove of [false, true]) {
-    const [from, to] = isRemove ? [wanted, old] : [old, wanted];
-    const policies = to.policies.filter((each) => !from.policies.includes(each));
-    const operation = `POST idp/builtin/policy/${isRemove ? "detach" : "attach"}`;
-    if (policies.length > 0)
-      await callOperation(operation, {}, { [kind]: name, policies }).catch(unlessApplied);
-    const links = to.links.filter((each) => !from.links.includes(each));
-    if (kind === "user") for (const group of links) await updateMembers(group, [name], isRemove);
-    else if (links.length > 0) await updateMembers(name, links, isRemove);
-  }
-}
-
-function unlessApplied(error: unknown): void {
-  if (!(error instanceof RequestFailure && error.code === "XMinioAdminPolicyChangeAlreadyApplied"))
-    throw error;
+  };
+  return callOperation(`PUT set-${kind}-status`, query, "", isDisabled ? ifUnchanged(holder) : {});
 }

@@ -4,9 +4,13 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
+import { expiryText, type ReceivedKey, withStates } from "../../admin/key-state.ts";
 import { shellQuote } from "../../base/text.ts";
-import { type Grant, parseGrant, type S3Credentials } from "../../s3/api/auth/keys.ts";
-import { callAdmin, fetchAbout, type OwnIdentity, requireSession } from "../api/session.ts";
+import { type Grant, grantText, parseGrant, type S3Credentials } from "../../s3/api/auth/keys.ts";
+import { placePrefixOf } from "../../s3/api/buckets/place.ts";
+import { isBucketName } from "../../s3/api/request.ts";
+import { callAdmin, fetchAbout, nowMs, type OwnIdentity, requireSession } from "../api/session.ts";
+import { checkedBy } from "../parts/checked.ts";
 import { Confirm, Dialog, DialogButton, dialog, type FormReader } from "../parts/dialog.tsx";
 import { Button, Copyable, Field, SafeText, Section } from "../parts/elements.tsx";
 import { Listing } from "../parts/listing.tsx";
@@ -23,19 +27,34 @@ const RIGHTS = Object.entries({
   k: "set locks",
   b: "bypass locks",
 });
-const NEW_GRANT: Grant = { bucket: "", prefix: null, rights: "rl" };
 
-type Key = {
-  readonly accessKey: string;
-  readonly name?: string;
-  readonly grants: readonly string[];
-  readonly isRoot: boolean;
-  readonly isRevoked: boolean;
-  readonly identity?: OwnIdentity & {
-    readonly isDisabled: boolean;
-    readonly inlinePolicy: string | null;
-  };
-};
+type Key = ReceivedKey & { readonly digest: string; readonly state: string };
+/** A grant as its fields show it. */
+type TypedGrant = Readonly<Record<"bucket" | "place" | "rights", string>>;
+
+const NEW_GRANT: TypedGrant = { bucket: "", place: "", rights: "rl" };
+
+const grantOf = ({ bucket, place, rights }: TypedGrant): Grant => ({
+  bucket,
+  prefix: placePrefixOf(place) || null,
+  rights,
+});
+
+function typedGrantOf(text: string): TypedGrant {
+  const { bucket, prefix, rights } = parseGrant(text);
+  const place = prefix ?? "";
+  return { bucket, place: placePrefixOf(place) === place ? place : `${place}*`, rights };
+}
+
+function checkBucket(bucket: string): void {
+  if (bucket !== "*" && !isBucketName(bucket)) throw new Error(`No bucket can be named ${bucket}.`);
+}
+
+function checkRights({ prefix, rights }: Grant): void {
+  if (rights === "") throw new Error("Tick a right, or remove this grant.");
+  if (prefix !== null && rights.includes("a"))
+    throw new Error("The right to configure works only for a whole bucket. Give it its own grant.");
+}
 
 const placeOf = ({ bucket, prefix }: Grant): string => (prefix ? `${bucket}/${prefix}*` : bucket);
 
@@ -81,24 +100,50 @@ function OwnKey(): JSX.Element {
   );
 }
 
-const revoke = ({ accessKey }: Key): Promise<unknown> => callAdmin("revoke", { accessKey });
-
 const listKeys = async (): Promise<Key[]> =>
-  (await callAdmin<{ keys: Key[] }>("keys")).keys.filter((key) => !key.isRevoked);
+  withStates((await callAdmin<{ keys: Key[] }>("keys?digests")).keys, nowMs()).filter(
+    (key) => !key.isRevoked,
+  );
 const accountsOf = async (parent: string): Promise<Key[]> =>
   (await listKeys()).filter(({ identity }) => identity?.parent === parent);
+
+function DeleteKey({ accessKey, identity, digest }: Key): JSX.Element {
+  const kind =
+    identity === undefined ? "key" : identity.parent === null ? "user" : "service account";
+  const body = { accessKey, ifDigest: digest, freesName: kind !== "key" };
+  return (
+    <Confirm
+      verb="Delete"
+      title={`Delete this ${kind}`}
+      isDanger
+      action={() => callAdmin("revoke", body)}
+    >
+      {accessKey} and its shared links stop working at once. This cannot be undone.
+      {kind === "key" && " No key or user can have this ID again."}
+      <EndingAccounts parent={accessKey} load={accountsOf} />
+    </Confirm>
+  );
+}
 
 function AllKeys(): JSX.Element {
   const row = (key: Key): JSX.Element => (
     <tr key={key.accessKey}>
       <th>
         <SafeText text={key.isRoot ? "Root key" : (key.name ?? "Unnamed")} />
+        {!["active", "root"].includes(key.state) && (
+          <>
+            {" "}
+            <span class="badge warn">{key.state}</span>
+          </>
+        )}
         <p class="muted">{key.accessKey}</p>
       </th>
       <td>
         {key.identity && identityLine(key.identity)}
         {key.identity?.inlinePolicy && <p class="muted">Narrowed by an inline policy</p>}
-        {key.identity?.isDisabled && <p class="muted">Disabled</p>}
+        {key.identity?.expiresMs != null && (
+          <p class="muted">Valid until {expiryText(key.identity.expiresMs)}</p>
+        )}
         {key.grants.map(parseGrant).map(grantLine)}
       </td>
       <td class="actions">
@@ -109,10 +154,7 @@ function AllKeys(): JSX.Element {
                 <KeyEditor old={key} />
               </DialogButton>
             )}
-            <Confirm verb="Delete" title="Delete this key" isDanger action={() => revoke(key)}>
-              {key.accessKey} and its shared links stop working at once. This cannot be undone.
-              <EndingAccounts parent={key.accessKey} load={accountsOf} />
-            </Confirm>
+            <DeleteKey {...key} />
           </>
         )}
       </td>
@@ -131,17 +173,15 @@ function AllKeys(): JSX.Element {
 }
 
 function KeyEditor({ old }: { old?: Key }): JSX.Element {
-  const [grants, setGrants] = useState(old?.grants.map(parseGrant) ?? [NEW_GRANT]);
+  const [grants, setGrants] = useState(old?.grants.map(typedGrantOf) ?? [NEW_GRANT]);
   const save = async (field: FormReader): Promise<unknown> => {
     const body = {
       name: field("name"),
-      grants: grants.map((each) => `${placeOf(each)}:${each.rights}`),
+      grants: grants.map((each) => grantText(grantOf(each))),
     };
-    if (old !== undefined) {
-      const { accessKey, grants: ifGrants } = old;
-      const name = body.name === (old.name ?? "") ? undefined : body.name;
-      return callAdmin("update-key", { ...body, name, accessKey, ifGrants });
-    }
+    if (old !== undefined)
+      return callAdmin("update-key", { ...body, accessKey: old.accessKey, ifDigest: old.digest });
+    if (grants.length === 0) throw new Error("A key needs a grant.");
     const { accessKey, secretKey } = await callAdmin<S3Credentials>("add-key", body);
     return dialog.set(
       <Dialog title="The key is created">
@@ -152,9 +192,9 @@ function KeyEditor({ old }: { old?: Key }): JSX.Element {
       </Dialog>,
     );
   };
-  const editor = (grant: Grant, at: number): JSX.Element => {
-    const { bucket, prefix, rights } = grant;
-    const change = (changes: Partial<Grant>): void =>
+  const editor = (grant: TypedGrant, at: number): JSX.Element => {
+    const { bucket, place, rights } = grant;
+    const change = (changes: Partial<TypedGrant>): void =>
       setGrants(grants.with(at, { ...grant, ...changes }));
     const toggle = (letter: string): void =>
       change({ rights: rights.includes(letter) ? rights.replaceAll(letter, "") : rights + letter });
@@ -164,14 +204,18 @@ function KeyEditor({ old }: { old?: Key }): JSX.Element {
           <Field
             label="Bucket, or * for all"
             required
-            pattern="\*|[a-z0-9.\-]+"
+            {...checkedBy(checkBucket)}
             value={bucket}
             onInput={(event) => change({ bucket: event.currentTarget.value })}
           />
           <Field
             label="Prefix, if any"
-            value={prefix ?? ""}
-            onInput={(event) => change({ prefix: event.currentTarget.value.replace(/\*$/, "") })}
+            hint="It is a folder, unless it ends in *."
+            {...checkedBy(() =>
+              parseGrant(grantText({ ...grantOf(grant), bucket: "*", rights: "r" })),
+            )}
+            value={place}
+            onInput={(event) => change({ place: event.currentTarget.value })}
           />
         </div>
         <div class="row">
@@ -182,9 +226,11 @@ function KeyEditor({ old }: { old?: Key }): JSX.Element {
               type="checkbox"
               checked={rights.includes(letter)}
               onChange={() => toggle(letter)}
+              {...(letter === "a" && checkedBy(() => checkRights(grantOf(grant))))}
             />
           ))}
         </div>
+        {bucket && grantLine(grantOf(grant))}
         <Button label="Remove grant" onClick={() => setGrants(grants.toSpliced(at, 1))} />
       </fieldset>
     );

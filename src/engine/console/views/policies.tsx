@@ -2,17 +2,39 @@
  * The page of named policies. The pages of users and groups attach them.
  */
 import type { JSX } from "preact";
-import { listPolicies, mustBeNew } from "../api/identities.ts";
+import { parseNamedPolicy } from "../../s3/api/access/named-policy.ts";
+import { isBucketName } from "../../s3/api/request.ts";
+import { checkName } from "../../s3/identity/credentials.ts";
+import { listPolicies } from "../api/identities.ts";
 import { callOperation } from "../api/session.ts";
-import { ifSettingIs } from "../api/sign.ts";
+import { ifSettingIs, type StringMap } from "../api/sign.ts";
+import { checkedBy } from "../parts/checked.ts";
 import { Confirm, Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
 import { Field, SafeText } from "../parts/elements.tsx";
 import { Listing } from "../parts/listing.tsx";
 
 const EXAMPLE = {
   Version: "2012-10-17",
-  Statement: [{ Effect: "Allow", Action: ["s3:GetObject"], Resource: ["arn:aws:s3:::BUCKET/*"] }],
+  Statement: [
+    {
+      Effect: "Allow",
+      Action: ["s3:GetBucketLocation", "s3:ListBucket", "s3:GetObject"],
+      Resource: ["arn:aws:s3:::BUCKET", "arn:aws:s3:::BUCKET/*"],
+    },
+  ],
 };
+
+const ifPolicyIs = (document: object | null): StringMap =>
+  ifSettingIs(document && JSON.stringify(document));
+
+/** Throws for a policy that the node would refuse, or with a bucket that cannot exist. */
+function checkPolicy(text: string): void {
+  for (const path of parseNamedPolicy(text, "user").flatMap(({ paths = [] }) => paths)) {
+    const [bucket = ""] = path.split("/");
+    if (!/[*?$]/.test(bucket) && !isBucketName(bucket))
+      throw new Error(`No bucket can be named ${bucket}. Put your bucket's name in its place.`);
+  }
+}
 
 export function Policies(): JSX.Element {
   const create = (
@@ -39,7 +61,9 @@ export function Policies(): JSX.Element {
           verb="Delete"
           title="Delete this policy"
           isDanger
-          action={() => callOperation("DELETE remove-canned-policy", { name })}
+          action={() =>
+            callOperation("DELETE remove-canned-policy", { name }, "", ifPolicyIs(document))
+          }
         >
           <SafeText text={`${name} is deleted, unless it is built in or still attached.`} />
         </Confirm>
@@ -56,13 +80,19 @@ export function Policies(): JSX.Element {
 function Editor({ name: old, document }: { name?: string; document: object }): JSX.Element {
   const save = async (field: FormReader): Promise<void> => {
     const name = old ?? field("name").trim();
-    if (old === undefined) await mustBeNew("policy", name);
-    const conditions = ifSettingIs(old === undefined ? null : JSON.stringify(document));
+    const conditions = ifPolicyIs(old === undefined ? null : document);
     await callOperation("PUT add-canned-policy", { name }, field("document"), conditions);
   };
   return (
     <Dialog title={old ?? "Create a policy"} verb={old ? "Save" : "Create"} action={save}>
-      {old === undefined && <Field label="Name" name="name" required />}
+      {old === undefined && (
+        <Field
+          label="Name"
+          name="name"
+          required
+          {...checkedBy((text) => checkName("policy", text.trim()))}
+        />
+      )}
       <label class="field">
         Document
         <textarea
@@ -70,6 +100,7 @@ function Editor({ name: old, document }: { name?: string; document: object }): J
           rows={18}
           required
           spellcheck={false}
+          {...checkedBy(checkPolicy)}
           defaultValue={JSON.stringify(document, null, 2)}
         />
       </label>

@@ -2,28 +2,26 @@
  * The pages of users and of groups. Both have policies, can be disabled, and name each other.
  */
 import type { JSX } from "preact";
+import { checkAccessKey, checkName, checkSecret } from "../../s3/identity/credentials.ts";
 import {
-  changeHolder,
   deleteHolder,
   type Holder,
   type HolderKind,
   listGroups,
   listUsers,
-  mustBeNew,
   NAMES_OF,
+  NOBODY,
+  saveHolder,
   toggleHolder,
-  updateMembers,
 } from "../api/identities.ts";
 import { callOperation } from "../api/session.ts";
-import { ifSettingIs } from "../api/sign.ts";
+import { checkedBy } from "../parts/checked.ts";
 import { Confirm, Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
 import { Field, SafeText } from "../parts/elements.tsx";
 import { Listing } from "../parts/listing.tsx";
 import { messageOf, useLoad } from "../parts/state.ts";
 
 type Account = { readonly accessKey: string };
-
-const NOBODY: Holder = { name: "", isDisabled: false, policies: [], links: [] };
 
 const accountsOf = async (user: string): Promise<Account[]> =>
   (await callOperation<{ accounts: Account[] }>("GET list-service-accounts", { user })).accounts;
@@ -107,27 +105,25 @@ export function EndingAccounts(props: {
 
 function Editor({ kind, old }: { kind: HolderKind; old: Holder }): JSX.Element {
   const isNew = old === NOBODY;
-  const save = async (field: FormReader): Promise<void> => {
-    const [name, secretKey] = [old.name || field("name").trim(), field("secret")];
+  const save = (field: FormReader): Promise<void> => {
+    const name = old.name || field("name").trim();
     const ticked = (boxes: string): string[] => field(boxes).split("\n").filter(Boolean);
-    if (isNew) await mustBeNew(kind, name);
-    const conditions = ifSettingIs(isNew ? null : name);
-    if (secretKey)
-      await callOperation("PUT add-user", { accessKey: name }, { secretKey }, conditions);
-    if (isNew && kind === "group") await updateMembers(name, [], false);
     const [policies, links] = [ticked("Policies"), ticked(linksTitle)];
-    await changeHolder(kind, old, { ...old, name, policies, links });
+    return saveHolder(kind, { ...old, name, policies, links }, field("secret"));
   };
+  const checkNewName = (text: string): void =>
+    kind === "user" ? checkAccessKey(text.trim()) : checkName(kind, text.trim());
   const [linksTitle, linked] =
     kind === "user" ? ["Groups", NAMES_OF.group] : ["Members", NAMES_OF.user];
   return (
     <Dialog title={old.name || `Create a ${kind}`} verb={isNew ? "Create" : "Save"} action={save}>
-      {isNew && <Field label="Name" name="name" required />}
+      {isNew && <Field label="Name" name="name" required {...checkedBy(checkNewName)} />}
       {kind === "user" && (
         <Field
           label="Secret key"
           name="secret"
           required={isNew}
+          {...checkedBy(checkSecret)}
           hint={isNew ? "It is not shown again." : "Leave it empty to keep the present one."}
         />
       )}

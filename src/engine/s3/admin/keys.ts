@@ -11,8 +11,11 @@ import {
   parseGrant,
   type S3Credentials,
 } from "../api/auth/keys.ts";
+import { settingDigestOf } from "../api/buckets/if-setting.ts";
 import { readBarrier, scanPages } from "../chunks/deps.ts";
 import { credentialsIn, isLine } from "../identity/credentials.ts";
+import { editIdentities } from "../identity/edit.ts";
+import type { S3Command } from "../metadata/commands.ts";
 import { isParentGone } from "../metadata/identities.ts";
 import {
   GRANT_COUNT_MAX,
@@ -23,6 +26,7 @@ import {
   prefixes,
   rowKeys,
 } from "../metadata/schema.ts";
+import { editorOf } from "./identities.ts";
 import type { S3Admin } from "./routes.ts";
 
 type Described = {
@@ -35,12 +39,35 @@ type ListedKey = Described & {
   readonly isRevoked: boolean;
   /** Present for a user or a service account. */
   readonly identity: Identity | undefined;
+  /** Names the key's present state, for the `ifDigest` of a change. */
+  readonly digest?: string | undefined;
 } & Record<"isUnreadable" | "wasRoot", true | undefined>;
 type Given<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | undefined };
 
 const usage = (text: string): EngineError => new EngineError("USAGE", text);
 const noKey = (accessKey: string): EngineError =>
   new EngineError("NOT_FOUND", `no access key ${JSON.stringify(accessKey)}`);
+const staleKey = (accessKey: string): EngineError =>
+  new EngineError(
+    "S3_CONFLICT",
+    `somebody else has changed or deleted ${accessKey} since it was read`,
+  );
+
+/** Commits a command on a key, unless `ifDigest` names a state that the key is no longer in. */
+function* commitUnlessStale(
+  { table }: S3Admin,
+  command: Extract<S3Command, { kind: "update-key" | "revoke-key" }>,
+  ifDigest: string | undefined,
+): Task<void> {
+  const row = table.deps.read((rows) => rows.guardOf(rowKeys.accessKey(command.accessKey)));
+  // The leader compares the row too, but one of 0.8.0 does not.
+  if (ifDigest !== undefined && ifDigest !== row.digest) throw staleKey(command.accessKey);
+  const { error } = yield* table.commit({
+    ...command,
+    ifRow: ifDigest === undefined ? undefined : row,
+  });
+  if (error === "PreconditionFailed") throw staleKey(command.accessKey);
+}
 
 function checkDescription({ grants = [], name = "" }: Given<Described>): void {
   if (grants.length > GRANT_COUNT_MAX)
@@ -50,7 +77,10 @@ function checkDescription({ grants = [], name = "" }: Given<Described>): void {
     throw usage(`a key's name is one line of at most ${KEY_NAME_BYTES_MAX} bytes`);
 }
 
-export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly ListedKey[] }> {
+export function* listKeys(
+  admin: S3Admin,
+  hasDigests = false,
+): Task<{ readonly keys: readonly ListedKey[] }> {
   const { deps } = admin.table;
   yield* readBarrier(deps);
   const keyring = admin.view.secret.isWrong() ? null : admin.keyring;
@@ -91,6 +121,7 @@ export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly Listed
           isUnreadable,
           wasRoot,
           identity,
+          digest: hasDigests ? settingDigestOf(value) : undefined,
         });
     }
   });
@@ -119,10 +150,11 @@ export function* createKey(
 }
 
 export function* updateKey(
-  { table, keyring }: S3Admin,
-  request: Given<Described & { ifGrants: readonly string[] }> & Pick<Described, "accessKey">,
+  admin: S3Admin,
+  request: Given<Described & { ifDigest: string }> & Pick<Described, "accessKey">,
 ): Task<Described> {
-  const { accessKey, grants, ifGrants, name = null } = request;
+  const { table, keyring } = admin;
+  const { accessKey, grants, ifDigest, name = null } = request;
   checkDescription(request);
   if (grants === undefined && name === null) throw usage("give the key new grants or a new name");
   if (accessKey === keyring.root.accessKey) throw usage("the root key cannot be changed");
@@ -140,23 +172,20 @@ export function* updateKey(
   const parent = read().identity?.parent;
   if (parent && grants !== undefined)
     throw usage(`${accessKey} has the rights of ${parent}, and no grants of its own`);
-  const ifRow = ifGrants && table.deps.read((rows) => rows.guardOf(rowKeys.accessKey(accessKey)));
-  const update = { accessKey, grants: grants ? [...grants] : null, name, ifRow };
-  const isStale =
-    (ifGrants !== undefined && JSON.stringify(ifGrants) !== JSON.stringify(read().grants)) ||
-    (yield* table.commit({ kind: "update-key", ...update })).error === "PreconditionFailed";
-  if (isStale)
-    throw new EngineError(
-      "S3_CONFLICT",
-      `somebody else has changed ${accessKey} since it was read`,
-    );
+  const update = { accessKey, grants: grants ? [...grants] : null, name };
+  yield* commitUnlessStale(admin, { kind: "update-key", ...update }, ifDigest);
   const row = read();
   return { accessKey, name: row.name ?? undefined, grants: row.grants };
 }
 
+/** Revokes a key for good. With `freesName` it deletes a user or a service account, as `s3 user delete` does. */
 export function* revokeKey(
   admin: S3Admin,
-  accessKey: string,
+  {
+    accessKey,
+    ifDigest,
+    freesName,
+  }: Given<{ ifDigest: string; freesName: boolean }> & Pick<Described, "accessKey">,
 ): Task<{ accessKey: string; isRevoked: true; isRoot: true | undefined }> {
   const { deps } = admin.table;
   yield* readBarrier(deps);
@@ -165,7 +194,15 @@ export function* revokeKey(
     (deps.read((rows) => rows.has(rowKeys.accessKey(accessKey))) ||
       accessKey === admin.keyring.root.accessKey);
   if (!isKnown) throw noKey(accessKey);
-  yield* admin.table.commit({ kind: "revoke-key", accessKey });
+  if (freesName)
+    yield* editIdentities(editorOf(admin), "", (directory) => {
+      const digest = settingDigestOf(directory.keys.storedBytes(accessKey));
+      if ((ifDigest ?? digest) !== digest) throw staleKey(accessKey);
+      if (directory.find(accessKey) === null)
+        throw new EngineError("NOT_FOUND", `there is no user or service account ${accessKey}`);
+      directory.deleteKey(accessKey);
+    });
+  else yield* commitUnlessStale(admin, { kind: "revoke-key", accessKey }, ifDigest);
   const isRoot = accessKey === admin.view.secret.keyring()?.root.accessKey;
   return { accessKey, isRevoked: true, isRoot: isRoot || undefined };
 }

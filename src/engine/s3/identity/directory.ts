@@ -31,7 +31,7 @@ import {
   POLICY_BYTES_MAX,
   rowKeys,
 } from "../metadata/schema.ts";
-import { credentialsIn, isLine } from "./credentials.ts";
+import { checkName, credentialsIn, isLine } from "./credentials.ts";
 import { RowMap } from "./row-map.ts";
 
 const IDENTITY_COUNT_MAX = 10_000;
@@ -88,11 +88,6 @@ const NEW_IDENTITY: Identity = {
 const usage = (text: string): EngineError => new EngineError("USAGE", text);
 const missing = (kind: "user" | "service account" | "group" | "policy", name: string): Error =>
   new IdentityError(`no ${kind}`, `there is no ${kind} ${JSON.stringify(name.slice(0, 200))}`);
-
-function checkName(what: string, name: string): void {
-  if (!isLine(name, 1, 128) || name.includes(",") || name.trim() !== name)
-    throw usage(`the name of a ${what} is one line of at most 128 bytes, without a comma`);
-}
 
 export function checkCount(what: string, count: number, countMax: number): void {
   if (count > countMax) throw usage(`there can be at most ${countMax} ${what}`);

@@ -36,6 +36,11 @@ export class RowMap<T> {
     return this.values.get(name) ?? null;
   }
 
+  /** The bytes of a row as it was read, or null if there was none. */
+  storedBytes(name: string): Uint8Array | null {
+    return this.stored.get(name) ?? null;
+  }
+
   entries(): [string, T][] {
     return [...this.values];
   }

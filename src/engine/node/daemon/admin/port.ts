@@ -327,7 +327,7 @@ const s3Handlers = (
 ): AdminHandlers<RoutesBelow<"/s3/">> => ({
   "GET /s3/status": () => admin.status(),
   "GET /s3/access": async () => ({ ...(await admin.access()), node }),
-  "GET /s3/keys": () => toPromise(listKeys(admin)),
+  "GET /s3/keys": ({ query }) => toPromise(listKeys(admin, query.get("digests") !== null)),
   "POST /s3/keys": ({ body }) => toPromise(createKey(admin, body)),
   "POST /s3/add-key": ({ body }) => toPromise(createKey(admin, body)),
   "GET /s3/identities": () => toPromise(listIdentities(admin)),
@@ -335,7 +335,7 @@ const s3Handlers = (
   "POST /s3/check-issuer": ({ body }) => checkIssuer(admin, signIn, body.name),
   "POST /s3/revoke-subject": ({ body }) => toPromise(revokeSessions(admin, body)),
   "POST /s3/update-key": ({ body }) => toPromise(updateKey(admin, body)),
-  "POST /s3/revoke": ({ body }) => toPromise(revokeKey(admin, body.accessKey)),
+  "POST /s3/revoke": ({ body }) => toPromise(revokeKey(admin, body)),
   "POST /s3/rotate-secret": async ({ body }) => {
     const rotated = await toPromise(secret.rotate(admin.table, body.acceptsLoss === true));
     admin.table.logAccess("rights changed", { secret: "cluster", change: "rotated" });

@@ -14,14 +14,10 @@ type Operation = (call: S3Call) => S3Response | Promise<S3Response>;
 export const settingDigestOf = (document: string | Uint8Array | null): string =>
   document === null ? NO_SETTING : Bun.SHA256.hash(document, "hex");
 
-/** Throws if the request has a condition that the setting's present document does not meet. */
-export function checkIfSetting(call: S3Call, document: string | Uint8Array | null): void {
+/** Whether the request has a condition that the setting's present document does not meet. */
+export function isStale(call: S3Call, document: string | Uint8Array | null): boolean {
   const wanted = call.headers.get(IF_SETTING_HEADER);
-  if (wanted !== undefined && wanted !== settingDigestOf(document))
-    throw new S3Error(
-      "PreconditionFailed",
-      "Somebody has changed this setting meanwhile. Read it, and edit it again.",
-    );
+  return wanted !== undefined && wanted !== settingDigestOf(document);
 }
 
 /** Adds the condition to `write`, an operation on the bucket's setting that `get` shows. */
@@ -30,6 +26,10 @@ export const ifSetting =
   async (call) => {
     if (!call.headers.has(IF_SETTING_HEADER)) return write(call);
     call.guard = call.read((rows) => rows.guardOf(rowKeys.setting(call.bucket.id, name)));
-    checkIfSetting(call, call.guard.digest === "" ? null : ((await get(call)).body ?? ""));
+    if (isStale(call, call.guard.digest === "" ? null : ((await get(call)).body ?? "")))
+      throw new S3Error(
+        "PreconditionFailed",
+        "Somebody has changed this setting meanwhile. Read it, and edit it again.",
+      );
     return write(call);
   };

@@ -8,6 +8,8 @@ import type { Directory } from "../../identity/directory.ts";
 import { editIdentities, readDirectory } from "../../identity/edit.ts";
 import type { AccountAction } from "../access/actions.ts";
 import { accountEffect } from "../access/key-rights.ts";
+import { isStale } from "../buckets/if-setting.ts";
+import { IF_SETTING_HEADER, NO_SETTING } from "../buckets/setting-json.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { REPEAT_SEPARATOR } from "../request.ts";
@@ -20,6 +22,14 @@ export type AdminOperation = readonly [
   answer: "json" | "sealed" | "no content",
   run: (admin: AdminCall) => Promise<unknown>,
 ];
+
+/** A user, a group or a policy whose state a request may name. */
+export type EditTarget = {
+  /** How a refusal calls it, such as `user ada`. */
+  readonly title: string;
+  /** The document whose digest names its state, or null if it does not exist. */
+  stateIn(directory: Directory): string | Uint8Array | null;
+};
 
 /** A refusal with one of MinIO's own codes. */
 export class AdminError extends S3Error {
@@ -140,5 +150,24 @@ export class AdminCall {
       return change(directory);
     });
     return toPromise(task);
+  }
+
+  /**
+   * Edits `target`, unless the request names a state that it is no longer in. The leader commits only
+   * on the rows that were compared. An edit that is in effect already passes, so it can be repeated.
+   */
+  editUnlessStale(target: EditTarget, change: (directory: Directory) => unknown): Promise<void> {
+    const refusal = (words: string): S3Error =>
+      new S3Error("PreconditionFailed", `The ${target.title} ${words}`);
+    return this.edit((directory) => {
+      const state = target.stateIn(directory);
+      const isOutdated = isStale(this.call, state);
+      if (isOutdated && state === null) throw refusal("was deleted meanwhile.");
+      change(directory);
+      if (!isOutdated || directory.writes().length === 0) return;
+      throw this.call.headers.get(IF_SETTING_HEADER) === NO_SETTING
+        ? refusal("exists already. Edit it instead.")
+        : refusal("was changed meanwhile. Look at it again, and then repeat your change.");
+    });
   }
 }

@@ -4,8 +4,10 @@
 import { ACCOUNT_ACTIONS } from "../access/actions.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import type { AdminOperation } from "./admin-call.ts";
+import { WHOLE_EDIT_OPERATIONS } from "./users.ts";
 
 export const CONSOLE_OPERATIONS: Readonly<Record<string, AdminOperation>> = {
+  ...WHOLE_EDIT_OPERATIONS,
   // The console shows only the pages and buttons for these actions.
   "GET cairn-actions": [
     "json",

@@ -3,10 +3,20 @@
  */
 import type { Directory } from "../../identity/directory.ts";
 import { isoTime } from "../body/xml.ts";
-import { checkIfSetting } from "../buckets/if-setting.ts";
-import { type AdminCall, AdminError, type AdminOperation, invalidArgument } from "./admin-call.ts";
+import {
+  type AdminCall,
+  AdminError,
+  type AdminOperation,
+  type EditTarget,
+  invalidArgument,
+} from "./admin-call.ts";
 
 type Holder = { readonly name: string; readonly isGroup: boolean };
+
+export const ATTACH_ACTIONS = [
+  "admin:UpdatePolicyAssociation",
+  "admin:AttachUserOrGroupPolicy",
+] as const;
 
 const policiesOf = (directory: Directory, { name, isGroup }: Holder): readonly string[] =>
   isGroup ? directory.group(name).policies : directory.user(name).identity.policies;
@@ -17,22 +27,27 @@ function setPolicies(directory: Directory, holder: Holder, policies: readonly st
   else directory.setUser(holder.name, { policies });
 }
 
+/** The console has read the document as a part of the list's JSON. */
+const policyTarget = (name: string): EditTarget => ({
+  title: `policy ${name}`,
+  stateIn: (directory) =>
+    directory.policyNames().includes(name)
+      ? JSON.stringify(JSON.parse(directory.policyText(name)))
+      : null,
+});
+
 async function addPolicy(admin: AdminCall): Promise<void> {
   admin.require("admin:CreatePolicy");
   const [name, text] = [admin.parameter("name"), await admin.text()];
-  await admin.edit((directory) => {
-    const old = directory.policyNames().includes(name) ? directory.policyText(name) : null;
-    // The console has read the document as a part of the list's JSON.
-    checkIfSetting(admin.call, old && JSON.stringify(JSON.parse(old)));
-    directory.setPolicy(name, text);
-  });
+  await admin.editUnlessStale(policyTarget(name), (directory) => directory.setPolicy(name, text));
 }
 
 async function removePolicy(admin: AdminCall): Promise<void> {
   admin.require("admin:DeletePolicy");
   const name = admin.parameter("name");
   // As in MinIO, removing a policy that does not exist succeeds.
-  await admin.edit(
+  await admin.editUnlessStale(
+    policyTarget(name),
     (directory) => directory.policyNames().includes(name) && directory.deletePolicy(name),
   );
 }
@@ -66,7 +81,7 @@ async function replacePolicies(admin: AdminCall): Promise<void> {
 const changePolicies =
   (isAttach: boolean) =>
   async (admin: AdminCall): Promise<object> => {
-    admin.require(["admin:UpdatePolicyAssociation", "admin:AttachUserOrGroupPolicy"]);
+    admin.require(ATTACH_ACTIONS);
     const fields = await admin.sealedFields();
     const [user, group] = [fields.text("user"), fields.text("group")];
     if ((user === undefined) === (group === undefined))

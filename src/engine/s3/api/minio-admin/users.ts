@@ -1,20 +1,46 @@
 /**
- * The operations of MinIO's admin API on users and groups.
+ * The operations of MinIO's admin API on users and groups. For the console, a user or a group also has
+ * the `digest` of its state, and can be saved whole in one request.
  */
 
-import type { IdentityRow } from "../../identity/directory.ts";
+import type { Directory, IdentityRow } from "../../identity/directory.ts";
 import type { AccountAction } from "../access/actions.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import { isoTime } from "../body/xml.ts";
-import { checkIfSetting } from "../buckets/if-setting.ts";
+import { settingDigestOf } from "../buckets/if-setting.ts";
 import { S3Error } from "../errors.ts";
 import {
   type AdminCall,
   type AdminOperation,
+  type EditTarget,
   Fields,
   invalidArgument,
+  isConsoleCall,
   isDisabledIn,
 } from "./admin-call.ts";
+import { ATTACH_ACTIONS } from "./policies.ts";
+
+/** A user's row also tells a new secret, and a later user of the same name. */
+const userTarget = (name: string): EditTarget => ({
+  title: `user ${name}`,
+  stateIn: (directory) =>
+    directory.find(name)?.identity.parent === null ? directory.keys.storedBytes(name) : null,
+});
+
+const groupTarget = (name: string): EditTarget => ({
+  title: `group ${name}`,
+  stateIn(directory) {
+    const row = directory.groups.get(name);
+    return row && JSON.stringify([row.isDisabled, row.policies, directory.members().get(name)]);
+  },
+});
+
+const digestOf = (
+  admin: AdminCall,
+  target: EditTarget,
+  directory: Directory,
+): string | undefined =>
+  isConsoleCall(admin.call) ? settingDigestOf(target.stateIn(directory)) : undefined;
 
 const statusOf = ({ isDisabled }: { readonly isDisabled: boolean }): string =>
   isDisabled ? "disabled" : "enabled";
@@ -38,30 +64,31 @@ function refuseIfDenied({ call }: AdminCall, action: AccountAction): void {
     throw new S3Error("AccessDenied", `Access Denied. A policy denies ${action}.`);
 }
 
-async function addUser(admin: AdminCall): Promise<void> {
-  const name = admin.parameter("accessKey");
+function requireMaySetSecret(admin: AdminCall, name: string): void {
   admin.require("admin:CreateUser", name);
   if (name === admin.holder && name !== admin.call.caller.key?.accessKey)
     throw new S3Error(
       "AccessDenied",
       "Access Denied. A service account or a temporary key cannot set its parent's secret.",
     );
+}
+
+async function addUser(admin: AdminCall): Promise<void> {
+  const name = admin.parameter("accessKey");
+  requireMaySetSecret(admin, name);
   const fields = await admin.sealedFields();
   const policies = fields.text("policy")?.split(",");
   if (policies !== undefined) admin.require("admin:AttachUserOrGroupPolicy");
   const isDisabled = isDisabledIn(fields.text("status"));
   if (isDisabled) refuseIfDenied(admin, "admin:DisableUser");
   const secret = fields.text("secretKey") ?? "";
-  await admin.edit((directory) => {
-    checkIfSetting(admin.call, directory.find(name) ? name : null);
-    directory.setUser(name, { secret, isDisabled, policies });
-  });
+  await admin.edit((directory) => directory.setUser(name, { secret, isDisabled, policies }));
 }
 
 async function removeUser(admin: AdminCall): Promise<void> {
   admin.require("admin:DeleteUser");
   const name = otherUser(admin);
-  await admin.edit((directory) => {
+  await admin.editUnlessStale(userTarget(name), (directory) => {
     directory.user(name);
     directory.deleteKey(name);
   });
@@ -71,7 +98,7 @@ async function setUserStatus(admin: AdminCall): Promise<void> {
   admin.require("admin:EnableUser");
   const [name, isDisabled] = [otherUser(admin), isDisabledIn(admin.parameter("status"))];
   if (isDisabled) refuseIfDenied(admin, "admin:DisableUser");
-  await admin.edit((directory) => {
+  await admin.editUnlessStale(userTarget(name), (directory) => {
     directory.user(name);
     directory.setUser(name, { isDisabled });
   });
@@ -79,14 +106,33 @@ async function setUserStatus(admin: AdminCall): Promise<void> {
 
 async function listUsers(admin: AdminCall): Promise<object> {
   admin.require("admin:ListUsers");
-  const users = (await admin.read()).users();
-  return Object.fromEntries(users.map(([name, row]) => [name, userInfo(row)]));
+  const directory = await admin.read();
+  return Object.fromEntries(
+    directory
+      .users()
+      .map(([name, row]) => [
+        name,
+        { ...userInfo(row), digest: digestOf(admin, userTarget(name), directory) },
+      ]),
+  );
 }
 
 async function getUser(admin: AdminCall): Promise<object> {
   const name = admin.parameter("accessKey");
   admin.require("admin:GetUser", name);
   return userInfo((await admin.read()).user(name));
+}
+
+function moveMembers(
+  directory: Directory,
+  group: string,
+  members: readonly string[],
+  isRemoval: boolean,
+): void {
+  for (const name of members) {
+    const others = directory.user(name).identity.groups.filter((each) => each !== group);
+    directory.setUser(name, { groups: isRemoval ? others : [...others, group] });
+  }
 }
 
 /** Adds members, which creates the group, or removes some. Removing none deletes the group. */
@@ -100,10 +146,7 @@ async function updateMembers(admin: AdminCall): Promise<void> {
     if (isRemoval) directory.group(group);
     else directory.setGroup(group, {});
     if (isRemoval && members.length === 0) directory.deleteGroup(group);
-    for (const name of members) {
-      const others = directory.user(name).identity.groups.filter((each) => each !== group);
-      directory.setUser(name, { groups: isRemoval ? others : [...others, group] });
-    }
+    moveMembers(directory, group, members, isRemoval);
   });
 }
 
@@ -111,7 +154,7 @@ async function setGroupStatus(admin: AdminCall): Promise<void> {
   admin.require("admin:EnableGroup");
   const [name, isDisabled] = [admin.parameter("group"), isDisabledIn(admin.parameter("status"))];
   if (isDisabled) refuseIfDenied(admin, "admin:DisableGroup");
-  await admin.edit((directory) => {
+  await admin.editUnlessStale(groupTarget(name), (directory) => {
     directory.group(name);
     directory.setGroup(name, { isDisabled });
   });
@@ -127,8 +170,71 @@ async function getGroup(admin: AdminCall): Promise<object> {
   const [name, directory] = [admin.parameter("group"), await admin.read()];
   const group = directory.group(name);
   const members = directory.members().get(name);
-  return { name, status: statusOf(group), members, policy: group.policies.join(",") };
+  const digest = digestOf(admin, groupTarget(name), directory);
+  return { name, status: statusOf(group), members, policy: group.policies.join(","), digest };
 }
+
+/** The policies of a user or a group, and the user's groups or the group's members. */
+type Ties = Readonly<Record<"policies" | "links", readonly string[]>>;
+
+const tiesIn = (fields: Fields): Ties => ({
+  policies: fields.texts("policies"),
+  links: fields.texts("links"),
+});
+
+/** Throws unless the caller could make the same change with MinIO's operations. */
+function requireMayChange(admin: AdminCall, old: Ties, wanted: Ties): void {
+  const differs = (list: keyof Ties): boolean =>
+    new Set(old[list]).symmetricDifference(new Set(wanted[list])).size > 0;
+  if (differs("policies")) admin.require(ATTACH_ACTIONS);
+  if (differs("links")) admin.require("admin:AddUserToGroup");
+  if (!new Set(old.links).isSubsetOf(new Set(wanted.links)))
+    refuseIfDenied(admin, "admin:RemoveUserFromGroup");
+}
+
+async function saveUser(admin: AdminCall): Promise<void> {
+  admin.require("admin:ListUsers");
+  const [name, fields] = [admin.parameter("name"), new Fields(await admin.text())];
+  const [secret, wanted] = [fields.text("secretKey"), tiesIn(fields)];
+  // The directory creates no user without a secret.
+  if (secret !== undefined) requireMaySetSecret(admin, name);
+  await admin.editUnlessStale(userTarget(name), (directory) => {
+    const { policies = [], groups = [] } = directory.find(name)?.identity ?? {};
+    requireMayChange(admin, { policies, links: groups }, wanted);
+    directory.setUser(name, { secret, policies: wanted.policies, groups: wanted.links });
+  });
+}
+
+async function saveGroup(admin: AdminCall): Promise<void> {
+  admin.require("admin:GetGroup");
+  const [name, wanted] = [admin.parameter("name"), tiesIn(new Fields(await admin.text()))];
+  await admin.editUnlessStale(groupTarget(name), (directory) => {
+    const [old, members = []] = [directory.groups.get(name), directory.members().get(name)];
+    if (old === null) admin.require("admin:AddUserToGroup");
+    requireMayChange(admin, { policies: old?.policies ?? [], links: members }, wanted);
+    directory.setGroup(name, { policies: wanted.policies });
+    moveMembers(directory, name, members, true);
+    moveMembers(directory, name, wanted.links, false);
+  });
+}
+
+/** Deletes a group although it has members. */
+async function removeGroup(admin: AdminCall): Promise<void> {
+  admin.require("admin:AddUserToGroup");
+  refuseIfDenied(admin, "admin:RemoveUserFromGroup");
+  const group = admin.parameter("name");
+  await admin.editUnlessStale(groupTarget(group), (directory) => {
+    moveMembers(directory, group, directory.members().get(group) ?? [], true);
+    directory.deleteGroup(group);
+  });
+}
+
+/** Each of these is one commit, where MinIO's API needs several requests. */
+export const WHOLE_EDIT_OPERATIONS: Readonly<Record<string, AdminOperation>> = {
+  "PUT cairn-user": ["json", saveUser],
+  "PUT cairn-group": ["json", saveGroup],
+  "DELETE cairn-group": ["json", removeGroup],
+};
 
 export const USER_OPERATIONS: Readonly<Record<string, AdminOperation>> = {
   "PUT add-user": ["json", addUser],
