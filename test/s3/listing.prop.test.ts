@@ -57,10 +57,11 @@ test("paged listings agree with a model of S3's versioning", () => {
     prefix: fc.tuple(starts, fc.constantFrom("", "", "a")).map((parts) => parts.join("")),
     delimiter: fc.constantFrom("", "/", "a/"),
     countMax: fc.integer({ min: 1, max: 4 }),
+    search: fc.constantFrom("A", "🪨/"),
   });
   const names = fc.array(keys, { minLength: 8, maxLength: 8 });
   fc.assert(
-    fc.property(names, steps, queries, (names, steps, asked) => {
+    fc.property(names, steps, queries, (names, steps, { search, ...asked }) => {
       const master = new Master();
       const model = new Map<string, Modelled[]>();
       let versioning = "";
@@ -122,6 +123,19 @@ test("paged listings agree with a model of S3's versioning", () => {
           () => null,
         ),
       ).toEqual(wanted((key) => (model.get(key)?.[0]?.isMarker === false ? [key] : [])));
+      const found: string[] = [];
+      for (let marker: string | undefined = ""; marker !== undefined; ) {
+        const query = { ...WHOLE, ...asked, delimiter: "", search, marker, costMax: 2 };
+        const page = listObjects(master.rows, query);
+        expect(page.entries.length + page.passedCount).toBeLessThanOrEqual(2);
+        found.push(...page.entries.map(({ key }) => key));
+        marker = page.next?.marker;
+      }
+      const isFound = (key: string): boolean =>
+        key.startsWith(prefix) &&
+        key.includes(search.toLowerCase()) &&
+        model.get(key)?.[0]?.isMarker === false;
+      expect(found).toEqual([...model.keys()].filter(isFound).sort(byBytes));
       expect(
         paged(
           (query) => listVersions(master.rows, query),

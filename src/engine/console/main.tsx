@@ -35,11 +35,20 @@ const TABS: readonly Tab[] = [
 ];
 const address = new SharedState(location.hash);
 
-function viewOf({ view, bucket, prefix = "", key, version }: ConsoleRoute): JSX.Element {
+function viewOf({
+  view,
+  bucket,
+  prefix = "",
+  search = "",
+  key,
+  version,
+}: ConsoleRoute): JSX.Element {
   if (!bucket) return <Buckets />;
   if (view === "settings") return <BucketSettingsView bucket={bucket} />;
   if (key) return <ObjectView bucket={bucket} name={key} version={version} />;
-  return <Folder bucket={bucket} prefix={prefix} hasVersions={view === "deleted"} />;
+  return (
+    <Folder bucket={bucket} prefix={prefix} search={search} hasVersions={view === "deleted"} />
+  );
 }
 
 function Console(): JSX.Element {

@@ -8,11 +8,15 @@ import { RequestFailure } from "./send.ts";
 import { callS3, fetchXml } from "./session.ts";
 import type { StringMap } from "./sign.ts";
 
+/** The limit of a listing's page, and of DeleteObjects. */
+export const REQUEST_KEYS_MAX = 1_000;
+
 export type ObjectEntry = {
   readonly key: string;
   readonly kind: "folder" | "object" | "marker";
   readonly size: number;
   readonly modified: string | null;
+  readonly etag: string | null;
   readonly versionId: string | null;
   readonly isLatest: boolean;
 };
@@ -32,6 +36,7 @@ function entryIn(xml: XmlElement): ObjectEntry {
     kind: isFolder ? "folder" : size === null ? "marker" : "object",
     size: Number(size),
     modified: xml.text("LastModified"),
+    etag: xml.text("ETag"),
     versionId: xml.text("VersionId"),
     isLatest: xml.text("IsLatest") !== "false",
   };
@@ -40,10 +45,11 @@ function entryIn(xml: XmlElement): ObjectEntry {
 export async function listPage(
   { bucket, prefix, hasVersions }: ListingScope,
   more: StringMap,
-): Promise<ResultPage<ObjectEntry, StringMap>> {
+  signal?: AbortSignal,
+): Promise<ResultPage<ObjectEntry, StringMap> & { readonly passedCount: number }> {
   const kind: StringMap = hasVersions ? { versions: "" } : { "list-type": "2" };
   const query = { ...kind, prefix, "encoding-type": "url", "max-keys": "100", ...more };
-  const { responseText } = await callS3({ path: bucket, query });
+  const { responseText } = await callS3({ path: bucket, query, ...(signal && { signal }) });
   // Delete markers are parsed as versions, so that the two keep their relative order.
   const xml = readXml(responseText.replaceAll("DeleteMarker>", "Version>"));
   const versionId = xml.text("NextVersionIdMarker");
@@ -54,7 +60,8 @@ export async function listPage(
       }
     : { "continuation-token": xml.text("NextContinuationToken") ?? "" };
   const all = ["CommonPrefixes", "Contents", "Version"].flatMap((name) => xml.all(name));
-  return { items: all.map(entryIn), next: xml.flag("IsTruncated") ? next : null };
+  const passedCount = Number(xml.text("PassedCount"));
+  return { items: all.map(entryIn), next: xml.flag("IsTruncated") ? next : null, passedCount };
 }
 
 /** Yields pages of the selected objects, and of all objects below the selected folders. */
@@ -65,15 +72,15 @@ export async function* listSelectedPages(
   signal: AbortSignal,
 ): AsyncGenerator<readonly ObjectEntry[]> {
   const isListed = ({ kind }: ObjectEntry): boolean => kind === "folder" || hasVersions;
-  yield chosen.flatMap((entry) =>
-    isListed(entry) || entry.kind === "marker" ? [] : { ...entry, versionId: null },
-  );
+  const objects = chosen.filter((entry) => !isListed(entry) && entry.kind !== "marker");
+  for (let at = 0; at < objects.length; at += REQUEST_KEYS_MAX)
+    yield objects.slice(at, at + REQUEST_KEYS_MAX).map((entry) => ({ ...entry, versionId: null }));
   for (const { key, kind } of chosen.filter(isListed))
     for (let from: StringMap | null = {}; from !== null; ) {
       signal.throwIfAborted();
       const page = await listPage(
         { bucket, prefix: key, hasVersions },
-        { ...from, "max-keys": "1000" },
+        { ...from, "max-keys": String(REQUEST_KEYS_MAX) },
       );
       const items = page.items.filter((each) => kind === "folder" || each.key === key);
       from = items.length < page.items.length ? null : page.next;
@@ -103,20 +110,24 @@ export async function aclForReplacement(
 const isForAll = (grant: XmlElement): boolean =>
   grant.child("Grantee")?.text("URI")?.endsWith("/AllUsers") === true;
 
-/** Deletes the entries in one DeleteObjects request. If some are refused, throws an error that names the first. */
+/** Deletes the entries in one DeleteObjects request, unless their content was replaced. If some are refused, throws an error that names the first. */
 export async function deleteEntries(
   bucket: string,
   entries: readonly ObjectEntry[],
 ): Promise<void> {
   if (entries.length === 0) return;
-  const objects = entries.map(({ key, versionId }) =>
-    element("Object", leaf("Key", key), leaf("VersionId", versionId)),
+  const objects = entries.map(({ key, versionId, etag }) =>
+    element("Object", leaf("Key", key), leaf("VersionId", versionId), leaf("ETag", etag)),
   );
   const body = element("Delete", leaf("Quiet", true), ...objects);
   const result = await fetchXml({ method: "POST", path: bucket, query: { delete: "" }, body });
   const [first, ...others] = result.all("Error");
   if (first === undefined) return;
-  const { message } = new RequestFailure(403, first.required("Code"), first.required("Message"));
+  const code = first.required("Code");
+  const message =
+    code === "PreconditionFailed"
+      ? "It was replaced since it was shown."
+      : new RequestFailure(403, code, first.required("Message")).message;
   const more = others.length === 0 ? "" : ` and ${others.length} more`;
   throw new Error(`${first.text("Key")}${more} could not be deleted. ${message}`);
 }

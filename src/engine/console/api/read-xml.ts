@@ -8,7 +8,7 @@ type Tree = { [name: string]: Tree[] | string };
 /** `XmlElement` treats this character as the start of an escape. */
 const MASK = "\ufdd0";
 const TOKEN = /<(\/?)(\w+)[^>]*>([^<]*)/g;
-const ENTITIES: Readonly<Record<string, string>> = { amp: "&", lt: "<", gt: ">" };
+const ENTITIES: Readonly<Record<string, string>> = { amp: "&", lt: "<", gt: ">", quot: '"' };
 
 const unescaped = (text: string): string =>
   text.replace(/&(?:#(\d+)|(\w+));/g, (all, code: string | undefined, name: string) =>

@@ -28,7 +28,7 @@ export class SharedState<T> {
 }
 
 export type ConsoleRoute = Partial<
-  Record<"view" | "bucket" | "prefix" | "key" | "version", string>
+  Record<"view" | "bucket" | "prefix" | "search" | "key" | "version", string>
 >;
 
 export const hrefOf = (place: ConsoleRoute): string =>
@@ -73,10 +73,10 @@ export type Pages<Item> = Loaded<ResultPage<Item, unknown>> & {
 };
 
 export function usePages<Item, From>(
-  load: (from: From | undefined) => Promise<ResultPage<Item, From>>,
+  load: (from: From | undefined, signal: AbortSignal) => Promise<ResultPage<Item, From>>,
 ): Pages<Item> {
   const [trail, setTrail] = useState<readonly From[]>([]);
-  const loaded = useLoad(() => load(trail.at(-1)), trail);
+  const loaded = useLoad((signal) => load(trail.at(-1), signal), trail);
   const turn = (by: 1 | -1): void =>
     setTrail(by < 0 ? trail.slice(0, -1) : trail.concat(loaded.value?.next ?? []));
   return { ...loaded, number: trail.length + 1, turn };

@@ -66,7 +66,7 @@ export function ObjectView(props: {
           <DialogButton label="Delete" class="bad">
             <DeleteObjects
               bucket={bucket}
-              chosen={[{ ...entry, size: sizeIn(head) }]}
+              chosen={[{ ...entry, size: sizeIn(head), etag: head.getResponseHeader("etag") }]}
               after={() => navigateTo({ bucket, prefix: folder })}
             />
           </DialogButton>

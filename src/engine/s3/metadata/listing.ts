@@ -5,6 +5,7 @@
  */
 import { compareBytes, utf8 } from "../../base/bytes.ts";
 import { prefixEnd } from "../../store/keys.ts";
+import { nameSearch } from "./name-search.ts";
 import { nextRowKey, type S3Row, type S3Rows } from "./rows.ts";
 import {
   decodeHead,
@@ -26,6 +27,8 @@ export type ListQuery = {
   readonly countMax: number;
   /** The page ends early at this cost of reading and encoding. A tiny entry costs 1. */
   readonly costMax?: number;
+  /** Only the keys that `nameSearch` finds with this text are listed. */
+  readonly search?: string;
 };
 
 export type ListingPage<Entry> = {
@@ -35,6 +38,8 @@ export type ListingPage<Entry> = {
   readonly next: { readonly marker: string; readonly entry: Entry | null } | null;
   /** The cost of reading and encoding the page. A tiny entry costs 1. */
   readonly cost: number;
+  /** How many entries a search has passed over. */
+  readonly passedCount: number;
 };
 
 const KEY_LENGTH_PER_COST = 100;
@@ -51,13 +56,15 @@ export type ListedUpload = ListedObject & { readonly id: number; readonly upload
 
 /** Builds one page. `source(skipped)` yields the entries from the marker on, or those after a common prefix. */
 function pageOf<Entry extends ListedObject>(
-  { prefix, delimiter, marker, countMax, costMax = Number.POSITIVE_INFINITY }: ListQuery,
+  { prefix, delimiter, marker, countMax, search, costMax = Number.POSITIVE_INFINITY }: ListQuery,
   source: (skipped: string | null) => Iterable<Entry>,
 ): ListingPage<Entry> {
   const entries: Entry[] = [];
   const prefixes: string[] = [];
   let last: ListingPage<Entry>["next"] = null;
   let cost = 0;
+  let passedCount = 0;
+  const isFound = search === undefined ? null : nameSearch(prefix, search);
   let skipped = null as string | null;
   for (let isDone = countMax === 0; !isDone; ) {
     isDone = true;
@@ -67,13 +74,14 @@ function pageOf<Entry extends ListedObject>(
       const isNew = common === null || !marker.startsWith(common);
       if (isNew) {
         if (entries.length + prefixes.length === countMax || cost >= costMax)
-          return { entries, prefixes, next: last, cost };
+          return { entries, prefixes, next: last, cost, passedCount };
         last = { marker: common ?? entry.key, entry: common === null ? entry : null };
         cost += (common === null ? 1 : SEEK_COST) + entry.key.length / KEY_LENGTH_PER_COST;
         cost += entry.row.value.length / ROW_BYTES_PER_COST;
       }
       if (common === null) {
-        entries.push(entry);
+        if (isFound === null || isFound(entry.key)) entries.push(entry);
+        else passedCount++;
         continue;
       }
       if (isNew) prefixes.push(common);
@@ -82,7 +90,7 @@ function pageOf<Entry extends ListedObject>(
       break;
     }
   }
-  return { entries, prefixes, next: null, cost };
+  return { entries, prefixes, next: null, cost, passedCount };
 }
 
 function* currents(

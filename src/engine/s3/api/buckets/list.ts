@@ -16,6 +16,7 @@ import {
   listUploads,
   listVersions,
 } from "../../metadata/listing.ts";
+import { SEARCH_PARAM } from "../../metadata/name-search.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import { keyRangesFor, S3Rows } from "../../metadata/rows.ts";
 import {
@@ -41,6 +42,8 @@ import { metadataXml } from "./listed-metadata.ts";
 const PAGE_MAX = 1_000;
 /** An entry with metadata costs about this many plain ones, since it is decoded and authorised. */
 const METADATA_COST = 4;
+/** A page of a search ends after some ten thousand keys, however few it has found. */
+const SEARCH_COST_MAX = 15_000;
 const OWNER_XML = element("Owner", OWNER);
 
 /** The parameters of one listing page. */
@@ -57,7 +60,7 @@ type PageRequest = {
 
 /** The XML of some entries and common prefixes, and how many they are together. */
 type Written = { readonly entries: string; readonly prefixes: string; readonly count: number };
-type WrittenPage<Entry> = Written & Pick<ListingPage<Entry>, "next">;
+type WrittenPage<Entry> = Written & Pick<ListingPage<Entry>, "next" | "passedCount">;
 
 /** The parameters that all listings share. */
 function queryOf(
@@ -75,7 +78,12 @@ function queryOf(
     throw new S3Error("KeyTooLongError");
   if (prefix.includes("\0")) throw new S3Error("InvalidArgument", "The prefix contains a NUL.");
   const countMax = Math.min(parseS3Count(countName, given.get(countName)) ?? PAGE_MAX, PAGE_MAX);
-  return { bucket: call.bucket.id, prefix, delimiter, marker, stampMarker, countMax };
+  const query = { bucket: call.bucket.id, prefix, delimiter, marker, stampMarker, countMax };
+  const search = given.get(SEARCH_PARAM);
+  if (search === undefined) return query;
+  if (delimiter !== "")
+    throw new S3Error("InvalidArgument", `${SEARCH_PARAM} cannot be used with a delimiter.`);
+  return { ...query, search, costMax: SEARCH_COST_MAX };
 }
 
 /** Builds the XML elements that all kinds of listing share. */
@@ -109,13 +117,14 @@ class Listing {
   }
 
   /** Writes a page's common elements. ListObjects v1 clears `isPrefixEncoded`: its clients do not decode the prefix. */
-  frame({ prefixes, next }: WrittenPage<unknown>, isPrefixEncoded = true): string {
-    const { prefix, delimiter } = this.request.query;
+  frame({ prefixes, next, passedCount }: WrittenPage<unknown>, isPrefixEncoded = true): string {
+    const { prefix, delimiter, search } = this.request.query;
     return (
       (isPrefixEncoded ? this.key("Prefix", prefix) : leaf("Prefix", prefix)) +
       this.key("Delimiter", delimiter === "" ? undefined : delimiter) +
       leaf("EncodingType", this.isEncoded ? "url" : null) +
       leaf("IsTruncated", next !== null) +
+      leaf("PassedCount", search === undefined ? null : passedCount) +
       prefixes
     );
   }
@@ -166,7 +175,10 @@ function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
       ]
     : [
         listing.key("Marker", query.marker),
-        listing.key("NextMarker", query.delimiter === "" ? undefined : next),
+        listing.key(
+          "NextMarker",
+          query.delimiter === "" && query.search === undefined ? undefined : next,
+        ),
       ];
   return xmlDocument(
     "ListBucketResult",
@@ -299,15 +311,15 @@ function documentOf(request: PageRequest, page: ListingPage<Keyed>, rows: S3Rows
   const listing = new Listing(request);
   return KINDS[request.kind].document(
     listing,
-    { ...write(listing, page, rows), next: page.next },
+    { ...write(listing, page, rows), next: page.next, passedCount: page.passedCount },
     rows,
   );
 }
 
 /** Starts a listing page on the main thread. Returns the finished XML, or a request for a worker to finish it. */
 function beginPage(request: PageRequest, rows: S3Rows, budget: ListBudget): string | PageRequest {
-  if (budget.isSpent) return request;
   const { query } = request;
+  if (budget.isSpent || query.search !== undefined) return request;
   const { list, stampOf } = KINDS[request.kind];
   const page = list(rows, { ...query, costMax: PAGE_COST_MAX });
   budget.spend(page.cost);
