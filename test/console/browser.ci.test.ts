@@ -453,12 +453,7 @@ browserTest("an audited object shows its lock and history, and its proof verifie
   expect((await live.run(...prove, "--timeout", "60s")).status).toBe(0);
   for (const name of ["Download", "Download proof"]) await download(name);
   const command = (await section("Audit history").locator("pre").textContent())!;
-  await visit({ view: "settings", bucket: "ledger" });
-  const env = {
-    PATH: dirname(live.bench.program[0]!),
-    LOG_VKEY: live.ready.log.vkey,
-    AUDIT_ID: (await section("Audit").locator("pre").textContent())!,
-  };
+  const env = { PATH: dirname(live.bench.program[0]!) };
   const { stdout, stderr } = Bun.spawnSync(["/bin/sh", "-c", command], {
     cwd: live.bench.folder,
     env,

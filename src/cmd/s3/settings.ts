@@ -3,6 +3,7 @@
  * aws CLI, and taken in that or in S3's XML.
  */
 
+import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { hasDuplicateKey, jsonErrorLine } from "../../engine/base/json-text.ts";
 import { decodeText } from "../../engine/base/text.ts";
@@ -11,6 +12,7 @@ import { readBytes, readStream, type SizeLimit } from "../../engine/os/read-whol
 import { parseXml, type XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
 import { jsonToXml, xmlToJson } from "../../engine/s3/api/buckets/setting-json.ts";
+import { checkOrigin } from "../../engine/s3/api/buckets/simple-rules.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import {
@@ -74,6 +76,16 @@ export function putOf(bucket: string, setting: string, body: string): S3ClientRe
   return { method: "PUT", path: bucket, query: { [setting]: "" }, headers, body };
 }
 
+/** The sites of CORS rules. A malformed document has none, and is left for the node to refuse. */
+function originsIn(xml: string): string[] {
+  try {
+    const rules = parseXml(utf8(xml), "CORSConfiguration").all("CORSRule");
+    return rules.flatMap((rule) => rule.all("AllowedOrigin").map(({ content }) => content.trim()));
+  } catch {
+    return [];
+  }
+}
+
 type Setting = {
   readonly name: "policy" | "lifecycle" | "cors";
   readonly title: string;
@@ -113,9 +125,9 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
         const text = (await textOf(file)).trimEnd();
         const from = file === "-" ? "stdin" : quoteIfUnsafe(file);
         if (text === "") throw new EngineError("USAGE", `${from} is empty`);
-        await client.headersOf(
-          putOf(bucket, name, root === null ? text : rulesToXml(root, text, from)),
-        );
+        const body = root === null ? text : rulesToXml(root, text, from);
+        if (name === "cors") originsIn(body).forEach(checkOrigin);
+        await client.headersOf(putOf(bucket, name, body));
         return ctx.answer({ bucket, set: name }, `${bucket}: ${title} set`);
       }
       const body = await client.bytes({ method: "GET", ...target });

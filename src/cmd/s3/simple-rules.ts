@@ -8,20 +8,28 @@ import { parseCount, parseDuration } from "../../engine/base/units.ts";
 import type { BucketPrefix } from "../../engine/client/copier/bucket.ts";
 import { HttpRefusal } from "../../engine/client/retry.ts";
 import type { S3Client, S3ClientRequest } from "../../engine/client/s3.ts";
-import {
-  describeLifecycleRule,
-  describeStatement,
-  type Rule,
-} from "../../engine/console/api/rule-words.ts";
 import { UNKNOWN_KEYS_HEADER } from "../../engine/s3/api/access/policy-operations.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
 import { settingDigestOf } from "../../engine/s3/api/buckets/if-setting.ts";
 import { placePrefixOf } from "../../engine/s3/api/buckets/place.ts";
 import {
+  describeLifecycleRule,
+  describeStatement,
+  listOf,
+  type Rule,
+} from "../../engine/s3/api/buckets/rule-words.ts";
+import {
   IF_SETTING_HEADER,
   jsonToXml,
   xmlToJson,
 } from "../../engine/s3/api/buckets/setting-json.ts";
+import {
+  isPublicAcl,
+  mayOpen,
+  onlyPublishes,
+  withExpiry,
+  withPublicReading,
+} from "../../engine/s3/api/buckets/simple-rules.ts";
 import { DAY_MS } from "../../engine/s3/metadata/lifecycle.ts";
 import { command } from "../cli/spec.ts";
 import {
@@ -36,8 +44,6 @@ import { documentIn, putOf } from "./settings.ts";
 
 const EDIT_ATTEMPTS_MAX = 8;
 const LIFECYCLE_ROOT = "LifecycleConfiguration";
-/** The actions of a statement that does nothing but publish. mc's `download` has all three. */
-const PUBLISHING_ACTIONS = ["s3:GetObject", "s3:ListBucket", "s3:GetBucketLocation"];
 
 const placeArg = {
   name: "place",
@@ -51,7 +57,6 @@ function placeIn(text: string): BucketPrefix {
 
 const placeText = ({ bucket, prefix }: BucketPrefix): string =>
   quoteIfUnsafe(prefix === "" ? bucket : `${bucket}/${prefix}*`);
-const listOf = (value: Rule): Rule[] => [value ?? []].flat();
 
 /** Reads a bucket's setting, or null if it is not set. A bucket that does not exist is NOT_FOUND. */
 async function storedSetting(
@@ -67,6 +72,12 @@ async function storedSetting(
     return null;
   }
 }
+
+/** A `catch` handler for a setting that only adds to what a command says. */
+const nullIfDenied = (error: unknown): Promise<null> =>
+  error instanceof EngineError && error.code === "S3_DENIED"
+    ? Promise.resolve(null)
+    : Promise.reject(error);
 
 /** The rules after an edit, and the request that stores them, or null if they are stored already. */
 type Edit = { readonly rules: Rule[]; readonly request: S3ClientRequest | null };
@@ -135,62 +146,31 @@ export const bucketExpire = command({
     const days = daysIn(ctx.args.days);
     const { versions } = ctx.options;
     const client = await openS3Client(ctx);
-    const rule = {
-      ID: `cairn-expire-${Bun.SHA256.hash(prefix, "hex").slice(0, 12)}`,
-      Status: "Enabled",
-      Filter: { Prefix: prefix },
-      Expiration: { Days: days },
-      ...(versions && { NoncurrentVersionExpiration: { NoncurrentDays: days } }),
-    };
+    const kept = { current: days, old: versions ? days : null, uploads: null };
+    const versioning = await storedSetting(client, bucket, "versioning").catch(nullIfDenied);
+    const status =
+      (versioning && documentIn(versioning, "VersioningConfiguration", bucket).text("Status")) ??
+      "";
     const age = pluralized(days ?? 0, "day");
     const plan = `Objects in ${placeText(place)} that are older than ${age} will be deleted, from now on.`;
     if (days !== null && !(await ctx.confirm(plan))) return;
     const rules = await editSetting(client, bucket, "lifecycle", (stored) => {
-      const others = lifecycleRulesIn(stored, bucket).filter(({ ID }) => ID !== rule.ID);
-      const rules = days === null ? others : [...others, rule];
+      const rules = withExpiry(lifecycleRulesIn(stored, bucket), prefix, kept, settingDigestOf);
       const request =
         rules.length === 0
           ? { method: "DELETE", path: bucket, query: { lifecycle: "" } }
           : putOf(bucket, "lifecycle", jsonToXml(LIFECYCLE_ROOT, { Rules: rules }));
       return { rules, request };
     });
-    const lines = rules.map((each) => `  ${escapeLine(describeLifecycleRule(each).text)}`);
+    const lines = rules.map((each) => `  ${escapeLine(describeLifecycleRule(each, status).text)}`);
     await ctx.answer(
       { bucket, prefix, days, lifecycle: { Rules: rules } },
       [`${bucket} has ${pluralized(rules.length, "lifecycle rule")}`, ...lines].join("\n"),
     );
-    if (days === null || versions) return;
-    const versioning = await storedSetting(client, bucket, "versioning");
-    if (versioning && documentIn(versioning, "VersioningConfiguration", bucket).text("Status"))
-      ctx.logLine(`${bucket} keeps expired objects as old versions; --versions deletes those too`);
+    if (days !== null && !versions && status !== "")
+      ctx.logLine("--versions deletes the old versions too");
   },
 });
-
-const arnOf = (bucket: string): string => `arn:aws:s3:::${bucket}`;
-/** How the resources in a place begin. A policy writes the characters of wildcards as variables. */
-const arnStartOf = ({ bucket, prefix }: BucketPrefix): string =>
-  `${arnOf(bucket)}/${prefix.replace(/[*?$]/g, "$${$&}")}`;
-
-const allowsAnyone = ({ Effect, Principal }: Rule): boolean =>
-  Effect === "Allow" && listOf(Principal?.AWS ?? Principal).includes("*");
-
-/** Whether a statement does nothing but let anyone read or list, and nothing outside the place. */
-const onlyPublishes = (statement: Rule, place: BucketPrefix): boolean =>
-  allowsAnyone(statement) &&
-  statement.Condition === undefined &&
-  statement.NotResource === undefined &&
-  listOf(statement.Action).every((action) => PUBLISHING_ACTIONS.includes(action)) &&
-  listOf(statement.Resource).every(
-    (arn) => place.prefix === "" || arn.startsWith(arnStartOf(place)),
-  );
-
-/** Whether a statement may allow anyone something in the place. */
-function mayOpen(statement: Rule, place: BucketPrefix): boolean {
-  const start = arnStartOf(place);
-  const overlaps = (arn: string): boolean =>
-    arn.startsWith(start) || start.startsWith(arn.replace(/[*?$].*/s, ""));
-  return allowsAnyone(statement) && listOf(statement.Resource ?? "*").some(overlaps);
-}
 
 /** Replaces a policy's statements by what `change` makes of them, and returns those. */
 function changeStatements(
@@ -231,14 +211,14 @@ export const bucketPublic = command({
       throw new EngineError("S3_DENIED", `${bucket} blocks public access`, {
         hint: `to lift that, run: aws s3api delete-public-access-block --bucket ${shellQuote(bucket)}`,
       });
-    const Resource = `${arnStartOf(place)}*`;
-    const added = { Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource };
     const statements = await changeStatements(client, bucket, (old) =>
-      old.some((each) => Bun.deepEquals(each, added)) ? old : [...old, added],
+      withPublicReading(old, place),
     );
     await ctx.answer({ ...place, isPublic: true }, `anyone can read ${placeText(place)}`);
     for (const each of statements.filter(({ Effect }) => Effect === "Deny"))
-      ctx.logLine(`this still holds: ${escapeLine(describeStatement(each).text)}`);
+      ctx.logLine(
+        `this still holds: ${escapeLine(describeStatement(each, statements, false).text)}`,
+      );
   },
 });
 
@@ -260,11 +240,9 @@ export const bucketPrivate = command({
     );
     const open = statements
       .filter((each) => mayOpen(each, place))
-      .map((each) => escapeLine(describeStatement(each).text));
+      .map((each) => escapeLine(describeStatement(each, statements, false).text));
     const acl = { path: bucket, query: { acl: "" } };
-    const policy = await client.xml({ method: "GET", ...acl }, "AccessControlPolicy");
-    const grants = policy.child("AccessControlList")?.all("Grant") ?? [];
-    if (grants.some((grant) => grant.child("Grantee")?.text("URI")?.endsWith("/AllUsers"))) {
+    if (isPublicAcl(await client.xml({ method: "GET", ...acl }, "AccessControlPolicy"))) {
       if (prefix !== "") open.push("The whole bucket has a public ACL.");
       else await client.headersOf({ method: "PUT", ...acl, headers: { "x-amz-acl": "private" } });
     }

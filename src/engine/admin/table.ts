@@ -399,7 +399,8 @@ export const ROUTES = {
   },
   "POST /s3/quota": {
     ...S3_POST,
-    body: { bucket: text, quotaBytes: orNull(uint) }, // only an explicit null removes a quota
+    // Only an explicit null removes a quota.
+    body: { bucket: text, quotaBytes: orNull(uint), ifQuotaBytes: optional(orNull(uint)) },
     answer: { isSet: flag, usedBytes: number },
   },
   "POST /s3/restart-audit": {

@@ -27,9 +27,11 @@ const hasher: IHasher = await createSHA256();
 
 const sha256 = (bytes: Uint8Array): Uint8Array => hasher.init().update(bytes).digest("binary");
 
+export const sha256Hex = (text: string): string => hex(sha256(utf8(text)));
+
 /** The header that lets a write succeed only while its setting is still `document`, or still absent. */
 export const ifSettingIs = (document: string | null): StringMap => ({
-  [IF_SETTING_HEADER]: document === null ? NO_SETTING : hex(sha256(utf8(document))),
+  [IF_SETTING_HEADER]: document === null ? NO_SETTING : sha256Hex(document),
 });
 const hex = (bytes: Uint8Array): string =>
   Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");

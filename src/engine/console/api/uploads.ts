@@ -5,7 +5,7 @@
 import { Semaphore } from "../../base/semaphore.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { messageOf, refresh, SharedState } from "../parts/state.ts";
-import { aclForReplacement } from "./objects.ts";
+import { replacementHeaders } from "./objects.ts";
 import { RequestFailure } from "./send.ts";
 import { type ConsoleCall, callS3, fetchXml } from "./session.ts";
 
@@ -83,8 +83,10 @@ async function store(upload: Upload, signal: AbortSignal): Promise<void> {
   const { file } = upload;
   const condition = upload.mayReplace ? {} : { "if-none-match": "*" };
   const base = { path: `${upload.bucket}/${upload.key}`, timeoutMs: TIMEOUT_MS };
-  const acl = upload.mayReplace && { "x-amz-acl": await aclForReplacement(base.path, null) };
-  const headers = { ...condition, ...acl, "content-type": file.type || "application/octet-stream" };
+  const kept = upload.mayReplace && (await replacementHeaders(base.path, null));
+  // A replaced object keeps its type if the browser knows none.
+  const type = file.type || (kept ? "" : "application/octet-stream");
+  const headers = { ...condition, ...kept, ...(type && { "content-type": type }) };
   const inDoubt = (error: unknown): never => {
     if (error instanceof RequestFailure && error.isPassing)
       upload.reason = "If the node got all of it, the object may be stored.";

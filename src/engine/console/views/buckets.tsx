@@ -109,7 +109,8 @@ function CreateBucket(): JSX.Element {
     // Without a body, an existing bucket is no error.
     await callS3({ method: "PUT", path: bucket, headers, body: "<CreateBucketConfiguration/>" });
     if (field("audit")) await putSetting(bucket, "cairn-audit");
-    navigateTo({ bucket });
+    // The settings hand out what an auditor must save.
+    navigateTo(field("audit") ? { view: "settings", bucket } : { bucket });
   };
   return (
     <Dialog title="Create a bucket" verb="Create" action={create}>

@@ -5,9 +5,9 @@ import type { JSX } from "preact";
 import { escapeLine, shellQuote, sizeText } from "../../base/text.ts";
 import { encodePath, uriEncode } from "../../s3/api/request.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import { aclForReplacement, deleteEntries, listPage, type ObjectEntry } from "../api/objects.ts";
+import { deleteEntries, listPage, type ObjectEntry, replacementHeaders } from "../api/objects.ts";
 import { RequestFailure } from "../api/send.ts";
-import { callS3, fetchXml, nullIfNotFound } from "../api/session.ts";
+import { callS3, fetchAbout, fetchXml, nullIfNotFound } from "../api/session.ts";
 import type { StringMap, UnsignedRequest } from "../api/sign.ts";
 import { Confirm } from "../parts/dialog.tsx";
 import { Copyable, Download, SafeText, Section, Table, timeText } from "../parts/elements.tsx";
@@ -40,7 +40,7 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
       if ((await versioningOf(bucket)) !== versioning)
         throw new Error("The bucket's versioning has changed. Cancel, and look again.");
       const source = { "x-amz-copy-source": `${encodePath(path)}?versionId=${uriEncode(version)}` };
-      const headers = { ...source, "x-amz-acl": await aclForReplacement(path, version, null) };
+      const headers = { ...source, ...(await replacementHeaders(path, version, null)) };
       return fetchXml({ method: "PUT", path, headers });
     };
     const remove = (): Promise<void> => deleteEntries(bucket, [entry]);
@@ -91,32 +91,35 @@ export function ObjectHistory({
   ask,
 }: Named & { ask: UnsignedRequest | null }): JSX.Element | null {
   const proof = ask && { ...ask, query: { ...ask.query, "cairn-proof": "" } };
-  const isAudited = useLoad(async () => {
+  const trust = useLoad(async () => {
     // A key that is limited to a prefix may not read the records, but it can get proofs.
     const found = fetchAudit(bucket).catch((error: unknown) =>
       proof !== null && error instanceof RequestFailure && error.status === 403
-        ? callS3(proof)
+        ? callS3(proof).then(() => ({ id: null }))
         : Promise.reject(error),
     );
-    return (await found.catch(nullIfNotFound)) !== null;
+    const audit = await found.catch(nullIfNotFound);
+    return audit && { id: audit.id, vkey: (await fetchAbout()).vkey };
   }, proof === null).value;
-  if (!isAudited) return null;
+  if (!trust) return null;
   // The file name for the example command. An unusual name becomes FILE, since the browser changes it
   // on saving.
   const file = /(?:^|\/)(\w[\w -]*(?:\.\w+)*)$/.exec(name)?.[1] ?? "FILE";
   const words = [`${file}.proof`, "--object", file, "--bucket", bucket];
   if (escapeLine(name) === name) words.push(`--key=${name}`);
+  const id = trust.id === null ? `\${AUDIT_ID:+--id=$AUDIT_ID}` : `--id \${AUDIT_ID:-${trust.id}}`;
   const download = proof && <Download ask={proof} label="Download proof" />;
   return (
     <Section title="Audit history" actions={download}>
       <Records bucket={bucket} name={name} />
       <p>
-        The cluster serves this page, so the page proves nothing. Download the object and its proof,
-        and check them with the verifier key and the audit's ID that you saved earlier
-        {file === "FILE" && ". FILE is the name of the download"}:
+        Download the object and its proof, and run this command in their folder.{" "}
+        {file === "FILE" && "FILE is the name of the download. "}
+        It trusts the keys that the cluster shows now. To check the cluster too, first set LOG_VKEY
+        and AUDIT_ID with the lines that were saved from the bucket's settings when its audit began.
       </p>
       <Copyable
-        text={`cairn s3 verify ${words.map(shellQuote).join(" ")} --vkey "$LOG_VKEY" --id "$AUDIT_ID"`}
+        text={`cairn s3 verify ${words.map(shellQuote).join(" ")} --vkey \${LOG_VKEY:-${shellQuote(trust.vkey)}} ${id}`}
       />
     </Section>
   );

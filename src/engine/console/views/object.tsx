@@ -5,6 +5,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { escapeText, roundedDuration, sizeText } from "../../base/text.ts";
 import { ENCODING_HEADER, SAFE_IMAGE_TYPE, TYPE_HEADER } from "../../node/console/about.ts";
+import { encodePath, PUBLIC_HEADER, type PublicReaders, uriEncode } from "../../s3/api/request.ts";
 import {
   callS3,
   fetchAbout,
@@ -26,7 +27,7 @@ import {
   timeText,
 } from "../parts/elements.tsx";
 import { navigateTo, parentPrefix, useLoad } from "../parts/state.ts";
-import { DeleteObjects } from "./delete.tsx";
+import { DeleteObjects, versioningOf } from "./delete.tsx";
 import { ObjectHistory, Versions } from "./history.tsx";
 
 const TEXT_BYTES_MAX = 64 * 1_024;
@@ -59,7 +60,7 @@ export function ObjectView(props: {
         {head && <Download ask={ask} />}
         {head && (
           <DialogButton label="Share">
-            <Share ask={ask} />
+            <Share ask={ask} head={head} />
           </DialogButton>
         )}
         {head && !version && (
@@ -73,6 +74,7 @@ export function ObjectView(props: {
         )}
       </Breadcrumbs>
       {version && <p class="note">You are looking at one version of this object.</p>}
+      {head && <PublicAddress ask={ask} head={head} />}
       <Await for={loaded}>
         {(found) =>
           found === null ? (
@@ -82,7 +84,7 @@ export function ObjectView(props: {
               <Section title="Preview">
                 <Preview ask={ask} head={found} />
               </Section>
-              <Details ask={ask} head={found} />
+              <Details bucket={bucket} ask={ask} head={found} />
             </div>
           )
         }
@@ -93,7 +95,23 @@ export function ObjectView(props: {
   );
 }
 
-function Details({ ask, head }: Shown): JSX.Element {
+/** The object's address on the S3 port, if the node says that it needs no key. */
+function PublicAddress({ ask, head }: Shown): JSX.Element | null {
+  const s3 = useLoad(fetchAbout).value?.s3;
+  const readers = (head.getResponseHeader(PUBLIC_HEADER) ?? "none") as PublicReaders;
+  if (readers === "none") return null;
+  const version = ask.query?.["versionId"];
+  const query = version === undefined ? "" : `?versionId=${uriEncode(version)}`;
+  const who = readers === "all" ? "Anyone" : "Whoever meets the conditions of the bucket's policy";
+  return (
+    <section class="note warn stack" aria-label="Public address">
+      <p>This object is public. {who} can read it without a key, at the node's S3 address:</p>
+      {s3 && <Copyable text={`${s3}/${encodePath(ask.path)}${query}`} />}
+    </section>
+  );
+}
+
+function Details({ bucket, ask, head }: Shown & { bucket: string }): JSX.Element {
   const header = (name: string): string | null => head.getResponseHeader(name);
   const tags = useLoad(async () => {
     const xml = await fetchXml({ ...ask, query: { ...ask.query, tagging: "" } });
@@ -106,6 +124,10 @@ function Details({ ask, head }: Shown): JSX.Element {
   const metadata = [...lines].map(([, name = "", value = ""]) => [name, value] as const);
   const mode = header("x-amz-object-lock-mode")?.toLowerCase();
   const until = timeText(header("x-amz-object-lock-retain-until-date"));
+  const [, expiry] = /expiry-date="(.*?)"/.exec(header("x-amz-expiration") ?? "") ?? [];
+  const versioning = useLoad(() => versioningOf(bucket)).value;
+  const isKept = versioning === "Enabled" || (header("x-amz-version-id") ?? "null") !== "null";
+  const then = isKept ? ", and then stays as an old version" : "";
   return (
     <Section title="Details">
       <PropertyList
@@ -114,6 +136,7 @@ function Details({ ask, head }: Shown): JSX.Element {
           ["Type", header(TYPE_HEADER)],
           ["Encoding", header(ENCODING_HEADER) || null],
           ["Modified", timeText(header("last-modified"))],
+          ["Expires", expiry ? timeText(expiry) + then : null],
           ["ETag", header("etag")?.replaceAll('"', "") ?? null],
           ["Version", header("x-amz-version-id")],
           ["Encryption", header("x-amz-server-side-encryption")],
@@ -155,7 +178,7 @@ function Preview({ ask, head }: Shown): JSX.Element {
   return <Await for={preview}>{(shown) => shown}</Await>;
 }
 
-function Share({ ask }: { ask: UnsignedRequest }): JSX.Element {
+function Share({ ask, head }: Shown): JSX.Element {
   const [lastsS, setLastsS] = useState(86_400);
   const link = useLoad(async () => {
     await fetchAbout();
@@ -166,6 +189,7 @@ function Share({ ask }: { ask: UnsignedRequest }): JSX.Element {
   }, lastsS);
   return (
     <Dialog title="Share by link">
+      <PublicAddress ask={ask} head={head} />
       <label class="field">
         Valid for
         <select value={lastsS} onChange={(event) => setLastsS(Number(event.currentTarget.value))}>

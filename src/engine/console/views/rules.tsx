@@ -1,25 +1,38 @@
 /**
- * A bucket's policy, lifecycle rules and CORS rules. The editor keeps the whole setting as JSON, and
- * its form only adds or removes a rule, so nothing that the form does not know is lost.
+ * A bucket's policy, lifecycle rules and CORS rules. The editor keeps the whole setting as JSON, so
+ * nothing that its form does not know is lost. What is typed in the form is always part of what it saves.
  */
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasDuplicateKey } from "../../base/json-text.ts";
+import { parsePolicy, shutsOutAnonymous } from "../../s3/api/access/policy.ts";
 import { SCHEMAS } from "../../s3/api/body/xml-schemas.ts";
-import { jsonToXml, xmlToJson } from "../../s3/api/buckets/setting-json.ts";
-import { readXml } from "../api/read-xml.ts";
+import { placePrefixOf } from "../../s3/api/buckets/place.ts";
 import {
   describeCorsRule,
   describeLifecycleRule,
   describeStatement,
+  listOf,
   type Rule,
   type RuleDescription,
-} from "../api/rule-words.ts";
-import { callS3, nullIfNotFound } from "../api/session.ts";
-import { ifSettingIs } from "../api/sign.ts";
+} from "../../s3/api/buckets/rule-words.ts";
+import { jsonToXml, xmlToJson } from "../../s3/api/buckets/setting-json.ts";
+import { checkOrigin, withExpiry, withPublicReading } from "../../s3/api/buckets/simple-rules.ts";
+import { checkKey } from "../../s3/api/request.ts";
+import { readXml } from "../api/read-xml.ts";
+import { callS3, fetchXml, nullIfNotFound } from "../api/session.ts";
+import { ifSettingIs, sha256Hex } from "../api/sign.ts";
 import { Dialog, DialogButton, type FormReader, fieldsOf } from "../parts/dialog.tsx";
 import { Await, Button, ErrorNotice, Field, SafeText, Section } from "../parts/elements.tsx";
-import { useLoad } from "../parts/state.ts";
+import { messageOf, useLoad } from "../parts/state.ts";
+import { versioningOf } from "./delete.tsx";
+
+/** The other settings that decide what a bucket's rules do. */
+type Surroundings = {
+  readonly bucket: string;
+  readonly versioning: string;
+  readonly isRestricted: boolean;
+};
 
 type Kind = {
   readonly name: string;
@@ -29,11 +42,21 @@ type Kind = {
   /** The JSON field that holds the list of rules. */
   readonly list: string;
   readonly none: string;
-  readonly words: (rule: Rule) => RuleDescription;
   readonly form: JSX.Element;
   readonly verb: string;
-  ruleOf(field: FormReader, bucket: string): Rule;
+  words(rules: Rule[], around: Surroundings): RuleDescription[];
+  /** Adds the form's rule. Throws if that rule could have no effect. */
+  withTyped(rules: Rule[], field: FormReader, around: Surroundings): Rule[];
 };
+
+const BLOCKED = "This bucket blocks public access, so its policy cannot publish anything.";
+const PLACE_HINT =
+  "A folder, or NAME* for every name that begins like this. * alone is the whole bucket.";
+
+function prefixIn(field: FormReader): string {
+  if (field("place") === "") throw new Error("Name a folder, or type * for the whole bucket.");
+  return checkKey(placePrefixOf(field("place")));
+}
 
 export const RULE_KINDS: readonly Kind[] = [
   {
@@ -42,22 +65,24 @@ export const RULE_KINDS: readonly Kind[] = [
     root: null,
     list: "Statement",
     none: "There is no policy.",
-    words: describeStatement,
     form: (
       <Field
         label="Prefix to publish"
-        name="prefix"
-        pattern="[^*?]*"
-        hint="Every name that begins like this, without * or ?. Empty for the whole bucket. Nobody gets to list the names."
+        name="place"
+        hint={`${PLACE_HINT} Nobody gets to list the names.`}
       />
     ),
     verb: "Add public reading",
-    ruleOf: (field, bucket) => ({
-      Effect: "Allow",
-      Principal: "*",
-      Action: "s3:GetObject",
-      Resource: `arn:aws:s3:::${bucket}/${field("prefix")}*`,
-    }),
+    words(rules, { bucket, isRestricted }) {
+      if (rules.length === 0) return [];
+      const policy = parsePolicy(JSON.stringify({ Statement: rules }), bucket);
+      const isShutOut = shutsOutAnonymous(policy, isRestricted);
+      return rules.map((rule) => describeStatement(rule, rules, isShutOut));
+    },
+    withTyped(rules, field, { bucket, isRestricted }) {
+      if (isRestricted) throw new Error(BLOCKED);
+      return withPublicReading(rules, { bucket, prefix: prefixIn(field) });
+    },
   },
   {
     name: "lifecycle",
@@ -65,31 +90,22 @@ export const RULE_KINDS: readonly Kind[] = [
     root: "LifecycleConfiguration",
     list: "Rules",
     none: "Nothing is deleted by age.",
-    words: describeLifecycleRule,
     form: (
       <>
-        <Field
-          label="Prefix"
-          name="prefix"
-          hint="Empty for the whole bucket. Existing objects count too."
-        />
+        <Field label="Prefix" name="place" hint={`${PLACE_HINT} Existing objects count too.`} />
         <Field label="Days to keep objects" name="days" type="number" min="1" />
         <Field label="Days to keep old versions" name="old" type="number" min="1" />
         <Field label="Days to keep unfinished uploads" name="parts" type="number" min="1" />
       </>
     ),
     verb: "Add rule",
-    ruleOf(field) {
-      const days = (name: string, member: string): object | undefined =>
-        field(name) === "" ? undefined : { [member]: Number(field(name)) };
-      return {
-        ID: `rule-${Date.now().toString(36)}`,
-        Status: "Enabled",
-        Filter: { Prefix: field("prefix") },
-        Expiration: days("days", "Days"),
-        NoncurrentVersionExpiration: days("old", "NoncurrentDays"),
-        AbortIncompleteMultipartUpload: days("parts", "DaysAfterInitiation"),
-      };
+    words: (rules, { versioning }) => rules.map((rule) => describeLifecycleRule(rule, versioning)),
+    withTyped(rules, field) {
+      const prefix = prefixIn(field);
+      const daysIn = (name: string): number | null => (field(name) ? Number(field(name)) : null);
+      const days = { current: daysIn("days"), old: daysIn("old"), uploads: daysIn("parts") };
+      if (!Object.values(days).some(Boolean)) throw new Error("Give a number of days as well.");
+      return withExpiry(rules, prefix, days, sha256Hex);
     },
   },
   {
@@ -98,7 +114,6 @@ export const RULE_KINDS: readonly Kind[] = [
     root: "CORSConfiguration",
     list: "CORSRules",
     none: "Pages of other sites cannot use this bucket.",
-    words: describeCorsRule,
     form: (
       <>
         <Field label="Site" name="origin" placeholder="https://app.example" />
@@ -106,12 +121,17 @@ export const RULE_KINDS: readonly Kind[] = [
       </>
     ),
     verb: "Add site",
-    ruleOf: (field) => ({
-      AllowedOrigins: [field("origin")],
-      AllowedMethods: ["GET", "HEAD", ...(field("writes") ? ["PUT", "POST", "DELETE"] : [])],
-      AllowedHeaders: ["*"],
-      ExposeHeaders: ["ETag"],
-    }),
+    words: (rules) => rules.map(describeCorsRule),
+    withTyped(rules, field) {
+      checkOrigin(field("origin"));
+      const rule = {
+        AllowedOrigins: [field("origin")],
+        AllowedMethods: ["GET", "HEAD", ...(field("writes") ? ["PUT", "POST", "DELETE"] : [])],
+        AllowedHeaders: ["*"],
+        ExposeHeaders: ["ETag"],
+      };
+      return [...rules, rule];
+    },
   },
 ];
 
@@ -151,60 +171,105 @@ async function storedOf(bucket: string, { name, root, list }: Kind): Promise<Sto
   return { document, setting: xmlToJson(readXml(document), root, SCHEMAS[root] ?? {}) };
 }
 
+/** A setting that the key may not read counts as off, which makes a rule sound no safer than it is. */
+async function surroundingsOf(bucket: string): Promise<Surroundings> {
+  const [versioning, blocks] = await Promise.all([
+    versioningOf(bucket).catch(() => ""),
+    fetchXml({ path: bucket, query: { publicAccessBlock: "" } }).catch(() => null),
+  ]);
+  return { bucket, versioning, isRestricted: blocks?.flag("RestrictPublicBuckets") === true };
+}
+
 export function Rules({ bucket, kind }: Props): JSX.Element {
-  const loaded = useLoad(() => storedOf(bucket, kind));
-  const editor = loaded.value && <Editor bucket={bucket} kind={kind} read={loaded.value} />;
+  const loaded = useLoad(async () => {
+    const [read, around] = await Promise.all([storedOf(bucket, kind), surroundingsOf(bucket)]);
+    return { read, around, words: kind.words(listOf(read.setting[kind.list]), around) };
+  });
+  const editor = loaded.value && <Editor kind={kind} {...loaded.value} />;
   return (
     <Section
       title={kind.title}
       actions={editor && <DialogButton label="Edit">{editor}</DialogButton>}
     >
-      <Await for={loaded}>
-        {({ setting }) => (
-          <RuleList kind={kind} words={[setting[kind.list]].flat().map(kind.words)} />
-        )}
-      </Await>
+      {kind.name === "policy" && loaded.value?.around.isRestricted && <p class="note">{BLOCKED}</p>}
+      <Await for={loaded}>{({ words }) => <RuleList kind={kind} words={words} />}</Await>
     </Section>
   );
 }
 
-function draftOf(
-  text: string,
-  kind: Kind,
-): { setting?: Rule; rules: Rule[]; words?: RuleDescription[]; error?: string } {
+/** The result of `work`, or why there is none. */
+function attempt<T>(work: () => T): { value?: T; error?: string } {
   try {
-    const setting = JSON.parse(text);
-    const rules = [setting[kind.list]].flat();
-    if (hasDuplicateKey(text, setting)) return { rules, error: "Two members have the same name." };
-    return { setting, rules, words: rules.map(kind.words) };
-  } catch {
-    return { rules: [], error: `This is not JSON with a list of valid "${kind.list}".` };
+    return { value: work() };
+  } catch (error) {
+    return { error: messageOf(error) };
   }
 }
 
-function Editor({ bucket, kind, read }: Props & { read: Stored }): JSX.Element {
+/** Reads the editor's JSON. Throws unless it has rules that can be described. */
+function draftOf(text: string, kind: Kind, around: Surroundings): { setting: Rule; rules: Rule[] } {
+  const setting = attempt(() => JSON.parse(text)).value;
+  const rules = [setting?.[kind.list]].flat();
+  if (rules.some((rule) => !(rule instanceof Object)))
+    throw new Error(`This is not JSON with a list of valid "${kind.list}".`);
+  if (hasDuplicateKey(text, setting)) throw new Error("Two members have the same name.");
+  kind.words(rules, around);
+  return { setting, rules };
+}
+
+type EditorProps = { readonly kind: Kind; readonly read: Stored; readonly around: Surroundings };
+
+function Editor({ kind, read, around }: EditorProps): JSX.Element {
   const stored = pretty(read.setting);
   const [text, setText] = useState(stored);
-  const { setting, rules, words, error } = draftOf(text, kind);
-  const setRules = (next: Rule[]): void => setText(pretty({ ...setting, [kind.list]: next }));
-  const add = ({ currentTarget }: Event): void => {
-    const { form } = currentTarget as HTMLButtonElement;
-    if (form?.reportValidity()) setRules([...rules, kind.ruleOf(fieldsOf(form), bucket)]);
+  const fieldset = useRef<HTMLFieldSetElement | null>(null);
+  const inputs = (): HTMLInputElement[] => [...(fieldset.current?.querySelectorAll("input") ?? [])];
+  const [field, setField] = useState(() => fieldsOf(null));
+  const readForm = (): void => setField(() => fieldsOf(fieldset.current?.form ?? null));
+  const isTyped = inputs().some(({ name }) => field(name) !== "");
+  const { value: draft, error } = attempt(() => draftOf(text, kind, around));
+  const typed = draft && isTyped ? attempt(() => kind.withTyped(draft.rules, field, around)) : {};
+  const rules = typed.value ?? draft?.rules ?? [];
+  // The browser then refuses to submit the form.
+  useLayoutEffect(() => inputs()[0]?.setCustomValidity(typed.error ?? ""));
+  const settingWith = (next: Rule[]): Rule => ({ ...draft?.setting, [kind.list]: next });
+  /** Makes these the rules of the JSON. The form's own rule is among them, or has been removed. */
+  const settle = (next: Rule[]): void => {
+    for (const input of typed.value === undefined ? [] : inputs())
+      Object.assign(input, input.type === "checkbox" ? { checked: false } : { value: "" });
+    setText(pretty(settingWith(next)));
+    readForm();
+  };
+  const add = (): void => {
+    if (fieldset.current?.form?.reportValidity() && isTyped) settle(rules);
+    inputs()[0]?.focus();
   };
   const save = async (): Promise<unknown> => {
     const target = {
-      path: bucket,
+      path: around.bucket,
       query: { [kind.name]: "" },
       headers: ifSettingIs(read.document),
     };
     if (rules.length === 0) return callS3({ ...target, method: "DELETE" });
-    const body = kind.root === null ? text : jsonToXml(kind.root, setting);
-    return callS3({ ...target, method: "PUT", body });
+    for (const rule of rules) listOf(rule.AllowedOrigins).forEach(checkOrigin);
+    const setting = settingWith(rules);
+    const json = isTyped ? pretty(setting) : text;
+    return callS3({
+      ...target,
+      method: "PUT",
+      body: kind.root ? jsonToXml(kind.root, setting) : json,
+    });
   };
+  const isBlocked = !draft || (text === stored && !isTyped);
   return (
-    <Dialog title={kind.title} verb="Save" action={save} isBlocked={!words || text === stored}>
-      <fieldset class="stack" disabled={!words}>
+    <Dialog title={kind.title} verb="Save" action={save} isBlocked={isBlocked}>
+      <fieldset class="stack" ref={fieldset} disabled={!draft} onInput={readForm}>
         {kind.form}
+        {typed.error && (
+          <small class="bad" role="status">
+            <SafeText text={typed.error} />
+          </small>
+        )}
         <Button label={kind.verb} onClick={add} />
       </fieldset>
       <details>
@@ -219,8 +284,12 @@ function Editor({ bucket, kind, read }: Props & { read: Stored }): JSX.Element {
       </details>
       <h3>After saving</h3>
       <ErrorNotice error={error} />
-      {words && (
-        <RuleList kind={kind} words={words} remove={(at) => setRules(rules.toSpliced(at, 1))} />
+      {draft && (
+        <RuleList
+          kind={kind}
+          words={kind.words(rules, around)}
+          remove={(at) => settle(rules.toSpliced(at, 1))}
+        />
       )}
     </Dialog>
   );

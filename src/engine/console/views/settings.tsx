@@ -2,21 +2,23 @@
  * The settings of a bucket, and deleting it.
  */
 import type { JSX } from "preact";
-import { sizeText } from "../../base/text.ts";
+import { shellQuote, sizeText } from "../../base/text.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
+import { readXml } from "../api/read-xml.ts";
 import {
   callAdmin,
   callS3,
+  fetchAbout,
   fetchXml,
   nullIfNotFound,
   putSetting,
   requireSession,
 } from "../api/session.ts";
+import { ifSettingIs } from "../api/sign.ts";
 import { Confirm, Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
 import { Await, Breadcrumbs, Copyable, Field, PropertyList, Section } from "../parts/elements.tsx";
 import { navigateTo, useLoad } from "../parts/state.ts";
 import { totalText, useTotals } from "./buckets.tsx";
-import { versioningOf } from "./delete.tsx";
 import { fetchAudit } from "./history.tsx";
 import { RULE_KINDS, Rules } from "./rules.tsx";
 
@@ -51,11 +53,14 @@ export function BucketSettingsView({ bucket }: Props): JSX.Element {
 
 function PublicAcl({ bucket }: Props): JSX.Element | null {
   const target = { path: bucket, query: { acl: "" } };
-  const grants = useLoad(() => fetchXml(target))
-    .value?.child("AccessControlList")
-    ?.all("Grant");
+  const document = useLoad(() => callS3(target)).value?.responseText ?? "";
+  const grants = readXml(document).child("AccessControlList")?.all("Grant");
   const close = (): Promise<unknown> =>
-    callS3({ ...target, method: "PUT", headers: { "x-amz-acl": "private" } });
+    callS3({
+      ...target,
+      method: "PUT",
+      headers: { ...ifSettingIs(document), "x-amz-acl": "private" },
+    });
   return grants?.some((grant) => grant.child("Grantee")?.text("URI")) ? (
     <div class="note warn row">
       <p class="grow">The bucket's ACL lets others list it, and maybe read or write objects.</p>
@@ -73,6 +78,7 @@ function Size({ bucket }: Props): JSX.Element {
     const body = {
       bucket,
       quotaBytes: field("GiB") ? Math.round(Number(field("GiB")) * 2 ** 30) : null,
+      ifQuotaBytes: savedBytes,
     };
     // Repeat until the quota is set: the node must first count the bucket's usage, a part with each
     // request.
@@ -114,11 +120,15 @@ function Size({ bucket }: Props): JSX.Element {
 }
 
 function Versioning({ bucket }: Props): JSX.Element {
-  const loaded = useLoad(() => versioningOf(bucket));
+  const target = { path: bucket, query: { versioning: "" } };
+  const loaded = useLoad(() => callS3(target));
+  const document = loaded.value?.responseText ?? "";
+  const status = readXml(document).text("Status") ?? "";
   const lock = useLoad(() => fetchXml({ path: bucket, query: { "object-lock": "" } })).value;
-  const isOn = loaded.value === "Enabled";
+  const isOn = status === "Enabled";
   const body = element("VersioningConfiguration", leaf("Status", isOn ? "Suspended" : "Enabled"));
-  const set = (): Promise<unknown> => putSetting(bucket, "versioning", body);
+  const set = (): Promise<unknown> =>
+    callS3({ ...target, method: "PUT", headers: ifSettingIs(document), body });
   const effect = (keeps: boolean): string =>
     `Replacing or deleting an object ${keeps ? "keeps its old version" : "loses what it held"}.`;
   const change = (
@@ -129,7 +139,7 @@ function Versioning({ bucket }: Props): JSX.Element {
   return (
     <Section title="Versioning" actions={loaded.value !== undefined && !lock && change}>
       <Await for={loaded}>
-        {(status) => (
+        {() => (
           <p>
             <span class={`badge ${isOn ? "good" : ""}`}>{status.toLowerCase() || "off"}</span>{" "}
             {effect(isOn)} {lock && "Object Lock is on, so this cannot change."}
@@ -142,6 +152,7 @@ function Versioning({ bucket }: Props): JSX.Element {
 
 function Audit({ bucket }: Props): JSX.Element {
   const loaded = useLoad(() => fetchAudit(bucket).catch(nullIfNotFound));
+  const vkey = useLoad(fetchAbout).value?.vkey;
   const begin = (): Promise<unknown> => putSetting(bucket, "cairn-audit");
   const start = (
     <Confirm verb="Start audit" title={`Audit ${bucket}`} action={begin}>
@@ -152,10 +163,18 @@ function Audit({ bucket }: Props): JSX.Element {
     <Section title="Audit" actions={loaded.value === null && start}>
       <Await for={loaded}>
         {(audit) => (
-          <p>Changes are {audit ? "committed to the log, under this ID:" : "not audited."}</p>
+          <p>
+            {audit
+              ? "Changes are committed to the log. Save these lines outside the cluster now. With them, you can later check a proof without trusting the cluster:"
+              : "Changes are not audited."}
+          </p>
         )}
       </Await>
-      {loaded.value && <Copyable text={loaded.value.id} />}
+      {loaded.value && vkey && (
+        <Copyable
+          text={`export LOG_VKEY=${shellQuote(vkey)}\nexport AUDIT_ID=${loaded.value.id}`}
+        />
+      )}
     </Section>
   );
 }

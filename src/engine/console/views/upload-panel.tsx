@@ -62,7 +62,10 @@ export function UploadPanel(): JSX.Element | null {
       )}
       {taken.length > 0 && (
         <div class="note warn row" role="alert">
-          <span class="grow">Replace {pluralized(taken.length, "existing object")}?</span>
+          <span class="grow">
+            Replace {pluralized(taken.length, "existing object")}? Encryption, tags and metadata are
+            kept.
+          </span>
           {button("Skip", taken, cancelUpload)}
           {button("Replace", taken, (upload) => startUpload(upload, true))}
         </div>

@@ -7,6 +7,8 @@ export type ConsoleInfo = {
   readonly timeMs: number;
   /** The URL of the node's S3 port. */
   readonly s3: string | null;
+  /** The log's verifier key, which is public. */
+  readonly vkey: string;
   readonly hasAdminToken: boolean;
   /** Whether the certificate comes from the cluster's own authority, which no client knows by itself. */
   readonly hasOwnAuthority: boolean;

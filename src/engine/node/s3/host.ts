@@ -19,6 +19,7 @@ import type { LogAccess } from "../../http/access.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { type HttpHandler, splitTarget } from "../../http/types.ts";
+import { vkeyOf } from "../../log/format/note.ts";
 import type { ClusterSecret } from "../../operations/cluster-secret.ts";
 import { pendingStep } from "../../operations/missing.ts";
 import { unreachableMembers } from "../../operations/report.ts";
@@ -170,6 +171,7 @@ export class S3Host {
       about: () => ({
         timeMs: Date.now(),
         s3: this.url,
+        vkey: vkeyOf(this.node.merge.origin, 1, this.node.merge.logPublicKey),
         hasAdminToken: this.node.adminToken !== null,
         hasOwnAuthority: this.node.tls?.auto != null,
       }),

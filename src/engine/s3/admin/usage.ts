@@ -29,7 +29,12 @@ const COUNTING_MS = 1_000;
 type Query<Name> = { get(name: Name): string | null };
 /** The bucket usage that one request counted. `next` is the cursor for the next request, or null at the end. */
 export type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
-type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
+type QuotaRequest = {
+  readonly bucket: string;
+  readonly quotaBytes: number | null;
+  /** The quota that the edit began from. */
+  readonly ifQuotaBytes?: number | null | undefined;
+};
 type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
 
 function bucketNamed(rows: S3Rows, name: string | undefined): Bucket {
@@ -84,7 +89,7 @@ export function* readUsage(
 
 export function* setQuota(
   table: S3Node,
-  { bucket: name, quotaBytes }: QuotaRequest,
+  { bucket: name, quotaBytes, ifQuotaBytes }: QuotaRequest,
 ): Task<QuotaAnswer> {
   const { deps } = table;
   yield* readBarrier(deps);
@@ -109,5 +114,10 @@ export function* setQuota(
     if (deps.monotonicMs() >= untilMs) return answer(false);
     yield* succeeds({ kind: "count", ...inBucket });
   }
+  if (ifQuotaBytes !== undefined && ifQuotaBytes !== (kept()?.quotaBytes ?? null))
+    throw new EngineError(
+      "S3_CONFLICT",
+      `somebody else has changed the quota of ${name} since it was read`,
+    );
   return answer(yield* succeeds({ kind: "set-quota", ...inBucket, quotaBytes }));
 }

@@ -151,6 +151,13 @@ export class S3Call {
     return this.services.table.deps.timeMs();
   }
 
+  /** The same request as if it were not signed, for asking what it could do then. */
+  withoutKey(): S3Call {
+    const { path, query, bucketName: bucket, key, found, agreedMs } = this;
+    const call = new S3Call(this.services, this.request, { path, query, bucket, key });
+    return Object.assign(call, { found, agreedMs });
+  }
+
   /** The state of the bucket's audit, or null unless it is audited. */
   audit(): Audit | null {
     return this.services.table.deps.read((rows) => auditOf(rows, this.bucket.id));

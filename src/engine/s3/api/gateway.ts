@@ -30,6 +30,7 @@ import { TransferSlots } from "./data/transfers.ts";
 import { asS3Error, S3Error } from "./errors.ts";
 import { healthCheckIn } from "./minio.ts";
 import { adminErrorResponse, adminRouteOf } from "./minio-admin/routes.ts";
+import { keepAttributes } from "./objects/replacement.ts";
 import {
   headerValue,
   hostNameOf,
@@ -284,6 +285,7 @@ export class S3Gateway {
     if (isForMissingBucket(call, route)) hideMissingBucket(call, call.bucketName, call.key);
     if (route.access === "new-object" || route.access === "CreateBucket")
       dropBarredAcl(call, request.headers, call.key);
+    if (route.access === "new-object") keepAttributes(call, request.headers);
   }
 }
 

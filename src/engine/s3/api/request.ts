@@ -8,6 +8,13 @@ import { OBJECT_KEY_BYTES_MAX } from "../metadata/schema.ts";
 import type { ReadPlan, RequestLane, ResponseHead } from "./data/plans.ts";
 import { S3Error } from "./errors.ts";
 
+/** With this header, the console's write keeps the encryption, tags and metadata of the object. */
+export const KEEP_HEADER = "x-cairn-keep";
+/** The header that tells the console's HEAD who may read the object without a key. */
+export const PUBLIC_HEADER = "x-cairn-public";
+/** `some` means the clients that meet a policy's conditions. */
+export type PublicReaders = "all" | "some" | "none";
+
 export type S3Request = {
   readonly method: string;
   /** The path and query, as in the request line. */

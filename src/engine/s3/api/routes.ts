@@ -149,11 +149,14 @@ export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
     "GET /bucket?location": named("GetBucketLocation", getLocation),
     "GET /bucket?requestPayment": named("GetBucketRequestPayment", getRequestPayment),
     "GET /bucket?versioning": named("GetBucketVersioning", getVersioning),
-    "PUT /bucket?versioning": named("PutBucketVersioning", putVersioning),
+    "PUT /bucket?versioning": named(
+      "PutBucketVersioning",
+      ifSetting("versioning", getVersioning, putVersioning),
+    ),
     "GET /bucket?cairn-audit": route("GetBucketAudit", "key", getAudit),
     "PUT /bucket?cairn-audit": named("PutBucketAudit", putAudit),
     "GET /bucket?acl": named("GetBucketAcl", getAcl),
-    "PUT /bucket?acl": named("PutBucketAcl", putBucketAcl),
+    "PUT /bucket?acl": named("PutBucketAcl", ifSetting("acl", getAcl, putBucketAcl)),
     "GET /bucket?policy": named("GetBucketPolicy", getPolicy),
     "PUT /bucket?policy": named("PutBucketPolicy", ifSetting("policy", getPolicy, putPolicy)),
     "DELETE /bucket?policy": named(

@@ -11,6 +11,7 @@ import type { Condition } from "./conditions.ts";
 import {
   conditionValues,
   isAboutGroups,
+  isClientCondition,
   isWriteCondition,
   type PolicyContext,
   variesByObject,
@@ -31,6 +32,8 @@ export type AccessCheck = {
   readonly right?: Right | null;
   /** True if the values to write are in the still unread body. The operation checks again after reading it. */
   readonly isBodyUnread?: boolean;
+  /** Asks whether any or some client is allowed, whatever this request's address, TLS and headers are. */
+  readonly client?: "any" | "some";
 };
 
 export class PolicyJudge {
@@ -62,11 +65,11 @@ export class PolicyJudge {
     const applies = ({ isAllow, actions, covers, conditions }: Statement): boolean =>
       (isAllow ? allowing : denying).some((each) => actions.has(each)) &&
       covers(resource) &&
-      conditions.every((each) =>
-        isWriteUnknown && isWriteCondition(each.key)
-          ? isAllow
-          : this.holdsInStatement(each, context, isAllow),
-      );
+      conditions.every((each) => {
+        if (isWriteUnknown && isWriteCondition(each.key)) return isAllow;
+        if (ask.client && isClientCondition(each.key)) return isAllow === (ask.client === "some");
+        return this.holdsInStatement(each, context, isAllow);
+      });
     const found = policy.filter(applies);
     if (found.length === 0) return null;
     return found.every(({ isAllow }) => isAllow) ? "allow" : "deny";

@@ -12,11 +12,12 @@ import { effectiveAcl } from "../buckets/public-acls.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
+import type { PublicReaders } from "../request.ts";
 import { type Action, denyingActions, REQUIRED_RIGHT, versionedAction } from "./actions.ts";
 import { variesByObject } from "./context.ts";
 import { type AccessCheck, type Effect, PolicyJudge } from "./judge.ts";
 import { keySeesBucket } from "./key-rights.ts";
-import { isPublicPolicy } from "./policy.ts";
+import { shutsOutAnonymous } from "./policy.ts";
 import {
   type Acl,
   aclIn,
@@ -53,8 +54,10 @@ export class Permissions {
     const all = this.read((rows) => policyOf(rows, this.name, this.bucket));
     const isShutOut =
       call.accessKey === "" &&
-      isPublicPolicy(all) &&
-      this.read((rows) => hasAccessBlock(rows, this.bucket, "RestrictPublicBuckets"));
+      shutsOutAnonymous(
+        all,
+        this.read((rows) => hasAccessBlock(rows, this.bucket, "RestrictPublicBuckets")),
+      );
     const identity = call.caller.key?.identity;
     // An Allow that names a service account would give it more than its parent has.
     const holder = identity?.holder ?? call.accessKey;
@@ -244,4 +247,16 @@ export class Permissions {
   private read<T>(work: (rows: S3Rows) => T): T {
     return this.call.services.table.deps.read(work);
   }
+}
+
+/** Who may read the request's object without a key. */
+export function publicReadersOf(call: S3Call): PublicReaders {
+  const anonymous = new Permissions(call.withoutKey());
+  const ask = {
+    action: "GetObject",
+    key: call.key,
+    versionId: call.query.get("versionId"),
+  } as const;
+  if (anonymous.allows({ ...ask, client: "any" })) return "all";
+  return anonymous.allows({ ...ask, client: "some" }) ? "some" : "none";
 }

@@ -5,12 +5,13 @@
 import { tryFromUtf8 } from "../../../base/bytes.ts";
 import { POLICY_BYTES_MAX, rowKeys } from "../../metadata/schema.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
+import { effectiveAcl } from "../buckets/public-acls.ts";
 import type { S3Call, SettingCall } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { flagIn } from "../lock/headers.ts";
 import { NO_CONTENT, ok } from "../objects/attributes.ts";
 import { type S3Response, uriEncode } from "../request.ts";
-import { isPublicPolicy, parsePolicy, rejectNoOpActions } from "./policy.ts";
+import { isPublicPolicy, parsePolicy, rejectNoOpActions, shutsOutAnonymous } from "./policy.ts";
 import {
   ACCESS_BLOCKS,
   ACLS_OFF,
@@ -68,11 +69,15 @@ export async function putPolicy(call: S3Call): Promise<S3Response> {
 
 export function getPolicyStatus(call: S3Call): S3Response {
   const { bucket, bucketName } = call;
-  const isPublic = call.read(
-    (rows) =>
-      isPublicPolicy(policyOf(rows, bucketName, bucket)) ||
-      (bucketAclOf(rows, bucket) !== "private" && !areAclsIgnored(rows, bucket)),
-  );
+  const isPublic = call.read((rows) => {
+    const policy = policyOf(rows, bucketName, bucket);
+    const isRestricted = hasAccessBlock(rows, bucket, "RestrictPublicBuckets");
+    const acl = effectiveAcl(call, bucket, bucketAclOf(rows, bucket));
+    return (
+      (isPublicPolicy(policy) && !shutsOutAnonymous(policy, isRestricted)) ||
+      (acl !== "private" && !areAclsIgnored(rows, bucket))
+    );
+  });
   return xmlResponse("PolicyStatus", leaf("IsPublic", isPublic));
 }
 

@@ -245,3 +245,7 @@ export const isPublicPolicy = (policy: BucketPolicy): boolean =>
     ({ isAllow, principals, conditions }) =>
       isAllow && principals.includes("*") && !conditions.some(({ isNarrow }) => isNarrow),
   );
+
+/** Whether no Allow counts for a request without a key. `isRestricted` is the block `RestrictPublicBuckets`. */
+export const shutsOutAnonymous = (policy: BucketPolicy, isRestricted: boolean): boolean =>
+  isRestricted && isPublicPolicy(policy);

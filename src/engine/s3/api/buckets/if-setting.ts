@@ -3,7 +3,7 @@
  * another (docs/reference/s3-api.md).
  */
 import { rowKeys, type SettingName } from "../../metadata/schema.ts";
-import type { S3Call } from "../call.ts";
+import { findBucket, type S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import type { S3Response } from "../request.ts";
 import { IF_SETTING_HEADER, NO_SETTING } from "./setting-json.ts";
@@ -22,11 +22,20 @@ export function isStale(call: S3Call, document: string | Uint8Array | null): boo
 
 /** Adds the condition to `write`, an operation on the bucket's setting that `get` shows. */
 export const ifSetting =
-  (name: SettingName, get: Operation, write: Operation): Operation =>
+  (name: SettingName | "versioning", get: Operation, write: Operation): Operation =>
   async (call) => {
     if (!call.headers.has(IF_SETTING_HEADER)) return write(call);
-    call.guard = call.read((rows) => rows.guardOf(rowKeys.setting(call.bucket.id, name)));
-    if (isStale(call, call.guard.digest === "" ? null : ((await get(call)).body ?? "")))
+    const { bucket, bucketName } = call;
+    const key =
+      name === "versioning" ? rowKeys.bucket(bucketName) : rowKeys.setting(bucket.id, name);
+    // The guard and the document must be of one state, and the bucket's row was read earlier.
+    [call.guard, call.found] = call.read(
+      (rows) => [rows.guardOf(key), findBucket(rows, bucketName)] as const,
+    );
+    if (call.found?.id !== bucket.id) throw new S3Error("NoSuchBucket");
+    // A bucket has an ACL even if none is stored.
+    const isAbsent = call.guard.digest === "" && name !== "acl";
+    if (isStale(call, isAbsent ? null : ((await get(call)).body ?? "")))
       throw new S3Error(
         "PreconditionFailed",
         "Somebody has changed this setting meanwhile. Read it, and edit it again.",

@@ -15,7 +15,7 @@ import {
   versionOf,
 } from "../../metadata/schema.ts";
 import type { Action } from "../access/actions.ts";
-import { Permissions } from "../access/permissions.ts";
+import { Permissions, publicReadersOf } from "../access/permissions.ts";
 import { checksumHeaderOf, checksumHeaders, checksumType } from "../body/checksums.ts";
 import { element, leaf, xmlResponse } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
@@ -24,7 +24,7 @@ import { type ObjectRange, prepareRead, responseBodyOf } from "../data/object-da
 import { S3Error } from "../errors.ts";
 import { objectHeadersForCopy } from "../events/copies.ts";
 import { lockHeaders } from "../lock/headers.ts";
-import { headerValue, parseS3Count, type S3Response } from "../request.ts";
+import { headerValue, PUBLIC_HEADER, parseS3Count, type S3Response } from "../request.ts";
 import {
   CONTENT_HEADERS,
   expirationHeader,
@@ -151,6 +151,8 @@ function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<stri
   Object.assign(headers, objectHeadersForCopy(call, version));
   if (version.isReduced) headers["x-amz-storage-class"] = storageClassOf(version);
   if (isCurrent) Object.assign(headers, expirationHeader(call, version));
+  if (call.request.isFromConsole && call.request.method === "HEAD")
+    headers[PUBLIC_HEADER] = publicReadersOf(call);
   if (call.bucket.lock !== null) Object.assign(headers, lockHeaders(version, allows));
   for (const [name, value] of call.query) {
     if (!HEADER_OVERRIDES.includes(name)) continue;

@@ -2,7 +2,7 @@
  * Says in words what a bucket's lifecycle rules, policy statements and CORS rules do. They are in the
  * JSON of the aws CLI, as a user has written it, and the node checks them only when they are saved.
  */
-import { pluralized } from "../../base/text.ts";
+import { pluralized } from "../../../base/text.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: the caller reports whatever a wrong shape throws
 export type Rule = any;
@@ -18,13 +18,19 @@ const ACTIONS: Readonly<Record<string, string>> = {
   "s3:ListBucket": "list the names of objects",
 };
 
-const listOf = (value: Rule): Rule[] => [value ?? []].flat();
+export const listOf = (value: Rule): Rule[] => [value ?? []].flat();
 const joined = (texts: readonly string[]): string => new Intl.ListFormat("en").format(texts);
 const given = (...texts: unknown[]): string[] =>
   texts.filter((text): text is string => typeof text === "string" && text !== "");
 const days = (count: Rule): string => pluralized(Number(count), "day");
 
-export function describeLifecycleRule(rule: Rule): RuleDescription {
+/** What becomes of an expired object, by the bucket's versioning. */
+const EXPIRED: Readonly<Record<string, string>> = {
+  Enabled: " Expired objects stay as old versions.",
+  Suspended: " Expired objects stay as old versions if they were stored while versioning was on.",
+};
+
+export function describeLifecycleRule(rule: Rule, versioning: string): RuleDescription {
   const filter = rule.Filter?.And ?? rule.Filter ?? rule;
   const { Expiration: current, NoncurrentVersionExpiration: old } = rule;
   const abortDays = rule.AbortIncompleteMultipartUpload?.DaysAfterInitiation;
@@ -49,13 +55,23 @@ export function describeLifecycleRule(rule: Rule): RuleDescription {
     limits.length === 0 ? "in the whole bucket" : `among objects with ${joined(limits)}`;
   const isRisky = rule.Status !== "Disabled";
   const verb = isRisky ? "Deletes" : "Is disabled, and would delete";
-  return { text: `${verb} ${joined(effects) || "nothing"}, ${scope}.`, isRisky };
+  const after = isRisky && (current?.Days || current?.Date) ? (EXPIRED[versioning] ?? "") : "";
+  return { text: `${verb} ${joined(effects) || "nothing"}, ${scope}.${after}`, isRisky };
 }
 
-export function describeStatement(rule: Rule): RuleDescription {
-  const keys = listOf(rule.Principal?.AWS ?? rule.Principal);
+const principalsIn = ({ Principal }: Rule): Rule[] => listOf(Principal?.AWS ?? Principal);
+
+export const allowsAnyone = (rule: Rule): boolean =>
+  rule.Effect === "Allow" && principalsIn(rule).includes("*");
+
+/** Describes one of a policy's statements. `isShutOut` is what `shutsOutAnonymous` says of the policy. */
+export function describeStatement(rule: Rule, all: Rule[], isShutOut: boolean): RuleDescription {
+  const keys = principalsIn(rule);
   const [isAllow, isForAll] = [rule.Effect === "Allow", keys.includes("*")];
-  const everyone = isAllow ? "Public: anyone, without a key, may" : "Nobody may";
+  const anyone = isShutOut
+    ? "Has no effect without a key, since public access is blocked. Any key may"
+    : "Public: anyone, without a key, may";
+  const everyone = isAllow ? anyone : "Nobody may";
   const who = isForAll ? everyone : `${joined(keys)} ${isAllow ? "may" : "may not"}`;
   const actions = listOf(rule.Action).map((action) => ACTIONS[action] ?? `use ${action}`);
   const places = listOf(rule.Resource ?? rule.NotResource).map((arn) =>
@@ -63,11 +79,26 @@ export function describeStatement(rule: Rule): RuleDescription {
   );
   const where = `${rule.NotResource ? "everywhere except in" : "in"} ${joined(places)}`;
   const condition = rule.Condition ? `, if ${JSON.stringify(rule.Condition)}` : "";
-  return { text: `${who} ${joined(actions)} ${where}${condition}.`, isRisky: isAllow && isForAll };
+  const hasDeny = isAllow && all.some(({ Effect }) => Effect === "Deny");
+  const text = `${who} ${joined(actions)} ${where}${condition}${hasDeny ? ", unless another statement denies it" : ""}.`;
+  return { text, isRisky: isAllow && isForAll && !isShutOut };
+}
+
+/** Whether a browser's `Origin` can match: it has a scheme and a host in lower case, and no path. */
+export function isOriginPattern(site: string): boolean {
+  if (site.includes("*")) return /^([^/\sA-Z]*:\/\/)?[^/\sA-Z]*$/.test(site);
+  if (/^https?:/.test(site)) return URL.parse(site)?.origin === site;
+  return /^(null|[a-z][a-z\d+.-]*:\/\/[^/\s]+)$/.test(site);
 }
 
 export function describeCorsRule(rule: Rule): RuleDescription {
-  const origins = listOf(rule.AllowedOrigins).map((each) => (each === "*" ? "any site" : each));
+  const all = listOf(rule.AllowedOrigins);
+  const sites = all.filter(isOriginPattern).map((each) => (each === "*" ? "any site" : each));
+  const idle = all.filter((each) => !isOriginPattern(each)).map((each) => `"${each}"`);
   const methods = joined(listOf(rule.AllowedMethods));
-  return { text: `Pages of ${joined(origins)} may send ${methods} requests.`, isRisky: false };
+  const sentences = given(
+    sites.length > 0 && `Pages of ${joined(sites)} may send ${methods} requests.`,
+    idle.length > 0 && `Has no effect for ${joined(idle)}, since no browser names its site so.`,
+  );
+  return { text: sentences.join(" "), isRisky: false };
 }
