@@ -216,17 +216,17 @@ describe("why and diagram", () => {
     expect(chain.at(-1)).toMatch(/so b: won epoch 4 with 2 of 3 {2}\[paxos.won\]$/);
   });
 
-  test("a transaction or ack that a volume verb takes away is not drawn as arriving", () => {
+  test("a lost ack is drawn as missed, and a write as arriving without the transaction that it lost", () => {
     const drawn = (line: string, kind: string): string =>
       new InMemory(`world volume; ${line}; run 10ms`).say(`diagram show=${kind}`).join("\n");
     const dropped = drawn("write v; drop 1.1 on c", "volume.write");
     expect(dropped).toMatch(/├─+>│ +│ {2}volume.write/);
-    expect(dropped).toMatch(/├─+x│ {2}\(dropped\) volume.write/);
+    expect(dropped).toMatch(/├─+>│ {2}\(1\.1 dropped\) volume.write/);
     expect(drawn("write v; write v at=65536; drop 1.2 on c", "volume.write")).toMatch(
       /├─+>│ {2}\(1\.2 dropped\) volume.write/,
     );
     expect(drawn("write v; hold 1.1 on c; run 10ms; release 1.1 on c", "volume.write")).toMatch(
-      /x│ {2}\(held\) volume.write.*\n.*>│ {2}\(released\) volume.write/,
+      />│ {2}\(1\.1 held\) volume.write.*\n.*>│ {2}\(released\) volume.write/,
     );
     expect(drawn("mirror b lose-acks; write v", "volume.ack")).toMatch(/│x─+┤ +│ {2}\(lost\)/);
   });

@@ -59,7 +59,7 @@ export class TxnFaultFilter {
     this.mute.clear();
   }
 
-  /** Applies the rules to a message. `notify` gets a remark: `dropped` for all of it, or `1.2 dropped` for a part. */
+  /** Applies the rules to a message. A write arrives even if it has lost every transaction, so `notify` names those: `1.2 dropped`. */
   screen(
     from: NodeId,
     to: NodeId,
@@ -84,9 +84,7 @@ export class TxnFaultFilter {
       taken.push({ id: stampText(run), fate: rule.treatment === "hold" ? "held" : "dropped" });
       return [];
     });
-    if (taken.length > 0 && runs.length === 0)
-      notify(taken.some(({ fate }) => fate === "held") ? "held" : "dropped");
-    else if (taken.length > 0) notify(taken.map(({ id, fate }) => `${id} ${fate}`).join(", "));
+    if (taken.length > 0) notify(taken.map(({ id, fate }) => `${id} ${fate}`).join(", "));
     return { ...message, runs };
   }
 
