@@ -165,12 +165,11 @@ export class ClusterProcesses {
       words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
     if (this.options.localUsers !== undefined)
       words.push(`--local-users=${this.options.localUsers}`);
-    const consolePort = this.options.consolePorts?.[this.cluster.nodes.indexOf(node)];
     const child: Child = Bun.spawn(selfCommand(...words), {
       stdin: "pipe",
       stdout: "pipe",
       stderr: "pipe",
-      env: { ...daemonEnvironment(), [CONSOLE_VARIABLE]: String(consolePort ?? "") },
+      env: { ...daemonEnvironment(), [CONSOLE_VARIABLE]: this.consolePortOf(node) },
     });
     this.children.add(child);
     void child.exited.then(() => this.children.delete(child));
@@ -187,6 +186,10 @@ export class ClusterProcesses {
     this.watchers.push(this.watch(node, child, reported, delayMs));
   }
 
+  private consolePortOf(node: ClusterNode): string {
+    return String(this.options.consolePorts?.[this.cluster.nodes.indexOf(node)] ?? "");
+  }
+
   private async watch(
     node: ClusterNode,
     child: Child,
@@ -201,9 +204,10 @@ export class ClusterProcesses {
     // A node ends without an error or a signal only when it was removed from the cluster.
     if (this.isStopping || child.exitCode === 0) return;
     let waitMs = performance.now() - startedMs > HEALTHY_MS ? RESTART_FIRST_MS : delayMs;
+    const port = this.consolePortOf(node);
     const next = this.options.restart
       ? `restarting it in ${waitMs} ms`
-      : `start it again with: ${startCommand(node.dir)}`;
+      : `start it again with: ${port && `${CONSOLE_VARIABLE}=${port} `}${startCommand(node.dir)}`;
     this.warn(`node ${node.id} ended with ${child.exitCode ?? child.signalCode}; ${next}`);
     while (this.options.restart && !this.isStopping) {
       await Promise.race([Bun.sleep(waitMs), this.stopped.promise]);
