@@ -534,7 +534,7 @@ browserTest("a key is deleted, and no secret was left anywhere", async () => {
   await confirm("Delete");
   await click("Sign out");
   await signIn(narrow);
-  await shows("[role=alert]", "This access key does not exist, or was deleted.");
+  await shows("[role=alert]", "This access key does not exist, or was deleted or disabled.");
   expect(await page.evaluate("sessionStorage.length")).toBe(0);
   expect(await page.context().storageState()).toEqual({ cookies: [], origins: [] });
   for (const secret of [ADMIN_TOKEN, live.s3Key.secretKey, narrow.secretKey])

@@ -24,14 +24,20 @@ const STORED = {
   etag: '"1"',
 };
 
-async function ask(method: string, url: string, headers = {}, hasAdminToken = true) {
+async function ask(
+  method: string,
+  url: string,
+  headers = {},
+  hasAdminToken = true,
+  address = "192.0.2.1",
+) {
   const [reached, heads]: [S3Request[], ResponseHead[]] = [[], []];
   const adminTargets: string[] = [];
   const request: S3Request = {
     method,
     target: `/${url}`,
     headers: new Map(Object.entries({ host: "docs.s3.example", ...headers })),
-    address: "192.0.2.1",
+    address,
     isSecure: true,
     tlsVersion: 1.3,
     isGone: () => false,
@@ -40,7 +46,13 @@ async function ask(method: string, url: string, headers = {}, hasAdminToken = tr
     lane: { store: () => Promise.reject(), download: async (head) => void heads.push(head) },
   };
   const response = await answerConsole(request, {
-    about: () => ({ timeMs: NOW_MS, s3: null, hasAdminToken, hasOwnAuthority: false }),
+    about: () => ({
+      timeMs: NOW_MS,
+      s3: null,
+      hasAdminToken,
+      hasOwnAuthority: false,
+      dir: "/data",
+    }),
     async s3(relayed) {
       const head = { status: 200, headers: { ...STORED } };
       reached.push(relayed);
@@ -51,7 +63,13 @@ async function ask(method: string, url: string, headers = {}, hasAdminToken = tr
     adminToken: () => (hasAdminToken ? "token" : null),
     answerAdmin: ({ target }) => jsonAnswer(200, adminTargets.push(target)),
   });
-  return { status: response!.status, reached, heads: [...heads, response!], adminTargets };
+  return {
+    status: response!.status,
+    body: response!.body,
+    reached,
+    heads: [...heads, response!],
+    adminTargets,
+  };
 }
 
 const signed = (call: UnsignedRequest, more = {}): ReturnType<typeof ask> =>
@@ -115,6 +133,15 @@ test("of the admin port only the console's routes are there, and only if it has 
   });
   for (const path of ["admin/kv/", "admin/s3/rotate-secret", "admin/s3/keys/../job", "s3/keys"])
     expect(await ask("GET", path)).toMatchObject({ status: 404, adminTargets: [] });
+});
+
+test("only a browser on the node's own machine learns its directory", async () => {
+  const dirFor = async (address: string, headers = {}) =>
+    JSON.parse(Buffer.from((await ask("GET", "about", headers, true, address)).body!).toString())
+      .dir;
+  expect(await dirFor("127.0.0.1")).toBe("/data");
+  expect(await dirFor("192.0.2.1")).toBeNull();
+  expect(await dirFor("127.0.0.1", { "x-forwarded-for": "192.0.2.1" })).toBeNull();
 });
 
 test("a step of a sign-in reaches no bucket, whatever it asks for", async () => {

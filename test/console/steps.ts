@@ -74,9 +74,10 @@ export type Person = { readonly username: string; readonly password: string };
 
 /** Signs in from the console's first page. The provider's form has Keycloak's field names. */
 export async function signInAtProvider(page: Page, label: string, person: Person): Promise<void> {
-  // Without its cookies, the provider asks again.
-  await page.context().clearCookies();
   await press(page, `Continue with ${label}`);
+  await page.locator("input[name=password]").waitFor();
+  // Keycloak asks only for the password of the last person, and has a button for another one.
+  if (await page.locator("#reset-login").isVisible()) await page.locator("#reset-login").click();
   await page.locator("input[name=username]").fill(person.username);
   await page.locator("input[name=password]").fill(person.password);
   await page.keyboard.press("Enter");

@@ -2,14 +2,23 @@
  * The console (docs/console.md). It runs in the browser, as a client of the node's S3 API and key routes.
  */
 import { type JSX, render } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useLayoutEffect } from "preact/hooks";
 import "./console.css";
+import { reclaimKey, revokeLeftKeys } from "./api/left-keys.ts";
 import { finishSignIn, isBackFromProvider } from "./api/provider.ts";
-import { may, resumeSession, session, signInFailure, signOut } from "./api/session.ts";
-import { isUploadPending, uploads } from "./api/uploads.ts";
-import { dialog } from "./parts/dialog.tsx";
+import {
+  endSession,
+  leaveSession,
+  may,
+  rereadSession,
+  resumeSession,
+  session,
+  signInFailure,
+} from "./api/session.ts";
+import { cancelUpload, isUploadPending, uploads } from "./api/uploads.ts";
+import { Dialog, dialog } from "./parts/dialog.tsx";
 import { Button, SafeText } from "./parts/elements.tsx";
-import { type ConsoleRoute, refresh, SharedState } from "./parts/state.ts";
+import { type ConsoleRoute, refresh, SharedState, useLoad } from "./parts/state.ts";
 import { Buckets } from "./views/buckets.tsx";
 import { Connect } from "./views/connect.tsx";
 import { Folder } from "./views/folder.tsx";
@@ -51,6 +60,28 @@ function viewOf({
   );
 }
 
+function signOut(): void {
+  const leave = async (): Promise<void> => {
+    history.replaceState(null, "", location.pathname);
+    endSession();
+  };
+  if (!uploads.value.some(isUploadPending)) void leave();
+  else
+    dialog.set(
+      <Dialog title="Sign out" verb="Sign out" action={leave}>
+        <p>This stops the uploads that are running.</p>
+      </Dialog>,
+    );
+}
+
+/** Whenever the form appears, the next person finds nothing of the last one. */
+function clearForNextPerson(): void {
+  dialog.set(null);
+  for (const upload of uploads.value) cancelUpload(upload);
+  uploads.set([]);
+  void revokeLeftKeys();
+}
+
 function Console(): JSX.Element {
   const user = session.use();
   address.use();
@@ -65,6 +96,8 @@ function Console(): JSX.Element {
   useEffect(() => {
     if (document.activeElement === document.body) document.querySelector("main")?.focus();
   }, [hash, user]);
+  useLoad(rereadSession);
+  useLayoutEffect(() => (user === null ? clearForNextPerson() : undefined), [user]);
   if (user === null) return <SignIn />;
   return (
     <>
@@ -101,6 +134,9 @@ addEventListener(
   "beforeunload",
   (event) => uploads.value.some(isUploadPending) && event.preventDefault(),
 );
+// A tab cannot tell whether it is closed or reloaded, so it leaves its key, and takes it back if it returns.
+addEventListener("pagehide", leaveSession);
+addEventListener("pageshow", () => session.value && reclaimKey(session.value));
 // Stop the browser from opening a file that is dropped outside the drop zone.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
 await (isBackFromProvider() ? finishSignIn() : resumeSession()).catch((failure) =>

@@ -26,16 +26,23 @@ export function Dashboard({ feed, read }: { feed: Feed; read: RouteReader }): JS
   const { overview, history, failure } = feed;
   return (
     <>
-      {failure?.kind === "silent" && (
+      {failure !== null && failure.kind !== "refused" && (
         <p class="banner" role="alert">
-          <strong>The node at {location.host} is not answering.</strong>{" "}
-          {overview !== null && `This is its report from ${clockTime(overview.time)}. `}
+          <strong>
+            The node at {location.host}{" "}
+            {failure.kind === "silent"
+              ? "is not answering."
+              : "cannot report the cluster's health."}
+          </strong>{" "}
+          {failure.kind === "unable" && `${failure.message} `}
           The page keeps trying; another node may answer sooner.
         </p>
       )}
       {overview === null && failure === null && <p class="muted">Asking the nodes…</p>}
-      {overview !== null && (
-        <div class={failure === null ? "dashboard" : "dashboard outdated"}>
+      {/* Of an old report, only the events are still true. */}
+      {overview !== null && failure !== null && <Events overview={overview} />}
+      {overview !== null && failure === null && (
+        <div class="dashboard">
           <ServicesPanel overview={overview} />
           <Problems overview={overview} />
           <Advice overview={overview} read={read} />

@@ -6,10 +6,17 @@ import type { Overview } from "../health/overview.ts";
 
 const POLL_MS = 1_000;
 /** The timeout of the page's requests. An overview takes up to nine seconds if other nodes hang. */
-const TIMEOUT_MS = 11_000;
+export const FEED_TIMEOUT_MS = 11_000;
 const HISTORY_MS = 5 * 60_000;
 
-type Failure = { readonly kind: "refused" | "silent"; readonly message: string };
+/** Why there is no report: the credentials were refused, the node could not make one, or nothing answered. */
+type Failure = { readonly kind: "refused" | "unable" | "silent"; readonly message: string };
+
+/** The failure for an HTTP status, which is 0 without a response. A proxy reports a silent node as 502 or 504. */
+export function feedFailure(status: number, message: string): Failure {
+  if (status === 401 || status === 403) return { kind: "refused", message };
+  return { kind: [0, 502, 504].includes(status) ? "silent" : "unable", message };
+}
 
 /** What the charts need of one overview. */
 export type ChartPoint = Pick<Overview, "nodes" | "log"> & { readonly timeMs: number };
@@ -53,17 +60,13 @@ export async function fetchPageJson<T>(
   try {
     const answer = await fetch(path, {
       headers,
-      signal: AbortSignal.timeout(TIMEOUT_MS),
+      signal: AbortSignal.timeout(FEED_TIMEOUT_MS),
     });
-    const body = await answer.json();
-    if (answer.ok) return body;
-    const isRefused = answer.status === 401 || answer.status === 403;
-    return {
-      kind: isRefused ? "refused" : "silent",
-      message: String(body.error?.message ?? body.Message),
-    };
-  } catch (error) {
-    return { kind: "silent", message: String(error) };
+    if (answer.ok) return await answer.json();
+    const body = await answer.json().catch(() => null);
+    return feedFailure(answer.status, body?.error?.message ?? `HTTP status ${answer.status}`);
+  } catch {
+    return feedFailure(0, "");
   }
 }
 

@@ -2,6 +2,7 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: a policy's variables
 import { expect, test } from "bun:test";
 import fixture from "../../../fixtures/formats/s3-v7-issuers/rows.json";
+import { toPromise } from "../../../src/engine/host/task.ts";
 import { openIdFromVariables } from "../../../src/engine/node/join/minio-openid.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import {
@@ -9,8 +10,15 @@ import {
   compactPolicy,
 } from "../../../src/engine/s3/api/access/named-policy.ts";
 import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
-import { resealIssuers, revokeSubject } from "../../../src/engine/s3/identity/issuers.ts";
+import { openSession, signOutProofOf } from "../../../src/engine/s3/api/auth/session.ts";
+import { readDirectory } from "../../../src/engine/s3/identity/edit.ts";
+import {
+  resealIssuers,
+  revokeSession,
+  revokeSubject,
+} from "../../../src/engine/s3/identity/issuers.ts";
 import { applySettings, endUnnamed } from "../../../src/engine/s3/identity/settings.ts";
+import { revocationIdOf } from "../../../src/engine/s3/metadata/issuers.ts";
 import { randomBytes } from "../cluster.ts";
 import { policy, statement } from "./bench.ts";
 import { SignInBench } from "./sign-in-bench.ts";
@@ -370,4 +378,42 @@ test("a policy that a token can name is not deleted while that would give the to
   await bench.declare({ issuers: { corp: { policyClaim: null } } });
   await remove("denies");
   expect(await bench.edit((directory) => directory.policies.size)).toBe(0);
+});
+
+test("a sign-out needs its proof, ends one key, and leaves no row after the key's expiry", async () => {
+  const bench = new SignInBench();
+  const maker = await bench.issuer();
+  const newKeys = () => bench.keys(maker.token({ policy: "readonly" }));
+  const [own, other] = [await newKeys(), await newKeys()];
+  const proofOf = ({ accessKey, token }) =>
+    signOutProofOf(openSession(bench.editor.keyring, accessKey, token));
+  const signOut = async (keys, Proof = proofOf(keys)) => {
+    const form = { Action: "SignOut", AccessKey: keys.accessKey, Token: keys.token, Proof };
+    return (await bench.answer({ ...webRequest(form), isFromConsole: true })).code;
+  };
+  expect([await signOut(own, proofOf(other)), await bench.code(own)]).toEqual([
+    "AccessDenied",
+    "NoSuchKey",
+  ]);
+  expect([await signOut(own), await signOut(own)]).toEqual(["ok", "ok"]);
+  expect([await bench.code(own), await bench.code(other)]).toEqual([ENDED, "NoSuchKey"]);
+  bench.aheadMs = 3_500_000;
+  await bench.edit((directory) => revokeSubject(directory, "corp", "bob"));
+  expect(await bench.code(own)).toBe(ENDED);
+  bench.aheadMs = 2 * 3_600_000;
+  expect(await signOut(other)).toBe("ok");
+  expect(await bench.edit(({ revocations }) => revocations.size)).toBe(1);
+});
+
+test("sign-outs leave room for the operator's revocations, and then end the whole subject", async () => {
+  const bench = new SignInBench();
+  await bench.issuer();
+  const expiresMs = Date.now() + 3_600_000;
+  const directory = await toPromise(readDirectory(bench.editor));
+  directory.agreedMs = Date.now();
+  for (let at = 0; at < 5_000; at++) directory.revocations.set(`${at}`, { revokedMs: Date.now() });
+  for (const accessKey of ["first", "second"])
+    revokeSession(directory, { accessKey, issuer: "corp", subject: "ada", expiresMs });
+  expect(directory.revocations.size).toBe(5_001);
+  expect(directory.revocations.get(revocationIdOf("corp", "ada"))).not.toBeNull();
 });

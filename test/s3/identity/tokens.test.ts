@@ -149,12 +149,18 @@ test("the console's sign-in needs its own state and verifier, and gives every ro
   const [own, other] = [await begin(), await begin()];
   const nonce = new URL(own.url).searchParams.get("nonce");
   let sub = "ada";
+  let auth_time: number | undefined;
   maker.fault = async (request) => {
     if (request.url.endsWith("/userinfo")) return Response.json({ sub, groups: ["staff"] });
     if (!request.url.endsWith("/token")) return null;
     if (new URLSearchParams(await request.text()).get("client_secret") !== "shh")
       return Response.json({ error: "invalid_client" }, { status: 401 });
-    const id_token = await maker.token({ nonce, email: "ada@corp.test", email_verified: true });
+    const id_token = await maker.token({
+      nonce,
+      auth_time,
+      email: "ada@corp.test",
+      email_verified: true,
+    });
     return Response.json({ id_token, access_token: "access", token_type: "Bearer" });
   };
   const finish = ({ verifier, state }, Response = `code=c&state=${state}`) =>
@@ -164,6 +170,8 @@ test("the console's sign-in needs its own state and verifier, and gives every ro
   expect((await finish(own, `error=<b>&state=${own.state}`)).text).toContain("&lt;b&gt;");
   const { sessionToken: token, name, ...keys } = JSON.parse((await finish(own)).text);
   expect([name, await bench.code({ ...keys, token })]).toEqual(["ada@corp.test", "NoSuchKey"]);
+  auth_time = Math.floor(Date.now() / 1_000) - 600;
+  expect((await finish(own)).text).toContain("did not ask who you are");
   sub = "eve";
   expect((await finish(own)).code).toBe("InvalidIdentityToken");
 });

@@ -2,26 +2,19 @@
  * The browser's part of signing in at an identity provider. The node makes the provider's URL, and
  * exchanges the code that comes back for a temporary key (docs/reference/console.md).
  */
-import { sendXhr } from "./send.ts";
+import { askSignIn } from "./send.ts";
 import { signIn } from "./session.ts";
-import type { StringMap } from "./sign.ts";
 
 const PENDING = "cairn-console-sign-in";
 const RedirectUri = new URL("oauth_callback", location.href).href;
 
 export type Issuer = { readonly name: string; readonly label: string };
 
-async function ask<T>(Action: string, fields: StringMap = {}): Promise<T> {
-  const headers = { "content-type": "application/x-www-form-urlencoded" };
-  const body = String(new URLSearchParams({ Action, ...fields }));
-  return JSON.parse((await sendXhr("POST", "sign-in", headers, { body })).responseText);
-}
-
-export const listIssuers = (): Promise<{ issuers: Issuer[] }> => ask("ListIssuers");
+export const listIssuers = (): Promise<{ issuers: Issuer[] }> => askSignIn("ListIssuers");
 
 export async function leaveForProvider(Issuer: string): Promise<void> {
   type Begun = Record<"url" | "verifier" | "state", string>;
-  const { url, verifier, state } = await ask<Begun>("BeginSignIn", { Issuer, RedirectUri });
+  const { url, verifier, state } = await askSignIn<Begun>("BeginSignIn", { Issuer, RedirectUri });
   const fields = { Issuer, RedirectUri, Verifier: verifier, State: state };
   sessionStorage.setItem(PENDING, JSON.stringify({ fields, hash: location.hash }));
   location.assign(url);
@@ -36,5 +29,5 @@ export async function finishSignIn(): Promise<void> {
   // The code leaves the address bar and the history, and the page that was open returns.
   history.replaceState(null, "", `./${hash}`);
   if (fields === undefined) throw new Error("This tab did not begin that sign-in. Try again.");
-  await signIn(await ask("FinishSignIn", { ...fields, Response }), true);
+  await signIn(await askSignIn("FinishSignIn", { ...fields, Response }), true);
 }

@@ -1,12 +1,11 @@
 /**
- * Reads the XML that the gateway writes. The browser's parser would refuse a name with a control character.
+ * Reads the XML that the gateway writes. The gateway's own parser is part of Bun, and the browser's
+ * would refuse a name with a control character.
  */
-import { XmlElement } from "../../s3/api/body/xml.ts";
+import { MASK, XmlElement } from "../../s3/api/body/xml.ts";
 
 type Tree = { [name: string]: Tree[] | string };
 
-/** `XmlElement` treats this character as the start of an escape. */
-const MASK = "\ufdd0";
 const TOKEN = /<(\/?)(\w+)[^>]*>([^<]*)/g;
 const ENTITIES: Readonly<Record<string, string>> = { amp: "&", lt: "<", gt: ">", quot: '"' };
 

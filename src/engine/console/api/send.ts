@@ -8,8 +8,13 @@ import type { StringMap } from "./sign.ts";
 /** A request fails if no byte moves for this long. */
 const STALL_MS = 90_000;
 const DENIED = "This key is not allowed to do that.";
+export const UNKNOWN_KEY = "This access key does not exist, or was deleted or disabled.";
+/** Words for the gateway's usual message of a code. Where it sends another one, that says more. */
+const USUAL_WORDS = new Map([
+  [new S3Error("AccessDenied").message, DENIED],
+  [new S3Error("InvalidAccessKeyId").message, UNKNOWN_KEY],
+]);
 const WORDS: StringMap = {
-  InvalidAccessKeyId: "This access key does not exist, or was deleted.",
   SignatureDoesNotMatch: "The secret key is wrong.",
   BucketNotEmpty: "The bucket still has objects or old versions. Delete them first.",
 };
@@ -19,6 +24,9 @@ const STATUS_WORDS: Readonly<Record<number, string>> = {
   403: DENIED,
   404: "It does not exist, or was deleted.",
   413: "A proxy refused the request as too large.",
+  502: "The node is not answering.",
+  503: "The node is not ready. Try again in a moment.",
+  504: "The node is not answering.",
 };
 
 export class RequestFailure extends Error {
@@ -27,8 +35,7 @@ export class RequestFailure extends Error {
   readonly code: string;
 
   constructor(status: number, code = "", message = "") {
-    const isPlainDenial = message === new S3Error("AccessDenied").message;
-    const words = isPlainDenial ? DENIED : (WORDS[code] ?? message);
+    const words = WORDS[code] ?? USUAL_WORDS.get(message) ?? message;
     super(words || (STATUS_WORDS[status] ?? `The request failed with HTTP status ${status}.`));
     this.status = status;
     this.code = code;
@@ -58,6 +65,13 @@ export function parseRequestFailure(status: number, text: string): RequestFailur
   // STS wraps its error in another element.
   const xml = readXml(text).child("Error") ?? readXml(text);
   return new RequestFailure(status, xml.text("Code") ?? "", xml.text("Message") ?? "");
+}
+
+/** Asks the node for a step of signing in or out at an identity provider. */
+export async function askSignIn<T>(Action: string, fields: StringMap = {}): Promise<T> {
+  const headers = { "content-type": "application/x-www-form-urlencoded" };
+  const body = String(new URLSearchParams({ Action, ...fields }));
+  return JSON.parse((await sendXhr("POST", "sign-in", headers, { body })).responseText);
 }
 
 export function sendXhr(

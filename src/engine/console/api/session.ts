@@ -11,9 +11,16 @@ import {
   type S3Credentials,
 } from "../../s3/api/auth/keys.ts";
 import type { XmlElement } from "../../s3/api/body/xml.ts";
-import { hrefOf, SharedState } from "../parts/state.ts";
+import { hrefOf, messageOf, refresh, SharedState } from "../parts/state.ts";
+import { leaveKey, type RevocableKeys, reclaimKey } from "./left-keys.ts";
 import { readXml } from "./read-xml.ts";
-import { parseRequestFailure, RequestFailure, sendXhr, type XhrOptions } from "./send.ts";
+import {
+  parseRequestFailure,
+  RequestFailure,
+  sendXhr,
+  UNKNOWN_KEY,
+  type XhrOptions,
+} from "./send.ts";
 import {
   type SigningKeys,
   type StringMap,
@@ -28,13 +35,20 @@ const STORED = "cairn-console";
 const READ_TIMEOUT_MS = 8_000;
 const RETRY_MS = 1_000;
 
-/** How the gateway refuses a temporary key that has expired or was revoked. */
-const ENDED_CODES = ["ExpiredToken", "InvalidToken", "InvalidAccessKeyId"];
+/** How the node refuses a key or a token itself, whatever the request. */
+const ENDED_CODES = [
+  "ExpiredToken",
+  "InvalidToken",
+  "InvalidAccessKeyId",
+  "SignatureDoesNotMatch",
+  "NOT_ALLOWED",
+];
+const EXPIRED = "Your session has expired or was revoked. Sign in again to go on.";
 /** The longest delay that a browser's timer takes. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** A key. One from a provider also has the person's name and an expiry. */
-type Keys = SigningKeys & { readonly name?: string; readonly expiresMs?: number };
+type Keys = RevocableKeys & { readonly name?: string; readonly expiresMs?: number };
 type Folder = { readonly bucket: string; readonly prefix: string };
 export type Login = Keys | { readonly token: string };
 export type OwnIdentity = Readonly<Record<"policies" | "groups", readonly string[]>> & {
@@ -54,6 +68,8 @@ export const session = new SharedState<Session | null>(null);
 /** Why nobody is signed in, if a sign-in has failed or a session has ended. */
 export const signInFailure = new SharedState<unknown>(undefined);
 let clockOffsetMs = 0;
+let expiry: ReturnType<typeof setTimeout> | undefined;
+let rereading: Promise<void> | null = null;
 
 export const nowMs = (): number => Date.now() + clockOffsetMs;
 
@@ -69,27 +85,71 @@ export function requireSession(): Session {
   return session.value;
 }
 
-export async function signIn(login: Login, isKept: boolean): Promise<void> {
-  await fetchAbout();
+/** Asks the node what a login may do. The admin token works without a quorum or a root key, and then keeps the rights `known`. */
+async function readSession(login: Login, known?: Session): Promise<Session> {
   const token = "token" in login ? login.token : null;
   if (token !== null && !/^[!-~]+$/.test(token)) throw new Error("The token is wrong.");
   // As in `cairn s3`, the admin token acts on objects with the root key.
   const keys: Keys =
-    "token" in login ? await callAdmin<S3Credentials>("access", undefined, token) : login;
-  if (!isAccessKey(keys.accessKey)) throw new RequestFailure(403, "InvalidAccessKeyId");
+    "token" in login
+      ? await callAdmin<S3Credentials>("access", undefined, token).then(
+          ({ accessKey, secretKey }) => ({ accessKey, secretKey }),
+        )
+      : login;
+  if (!isAccessKey(keys.accessKey)) throw new Error(UNKNOWN_KEY);
   const asks = [{ path: "", query: { "cairn-grants": "" } }, adminAsk("GET cairn-actions")];
-  // The admin token signs in even without a quorum or a root key, for the health and the keys.
   const timeoutMs = token === null ? READ_TIMEOUT_MS : 0;
   const [{ grants = [], folders = [], identity } = {}, actions = []] = await Promise.all(
     asks.map(async (ask) => JSON.parse((await callS3({ ...ask, timeoutMs }, keys)).responseText)),
-  ).catch((error: unknown) => (token === null ? Promise.reject(error) : []));
+  ).catch((error: unknown) => (token === null ? Promise.reject(error) : [known, known?.actions]));
+  return { ...keys, token, grants, folders, identity, actions };
+}
+
+export async function signIn(login: Login, isKept: boolean): Promise<void> {
+  // The login is stored before it is tried, so that a failure ends it like any other.
   if (isKept) sessionStorage.setItem(STORED, JSON.stringify(login));
-  const user = { ...keys, token, grants, folders, identity, actions };
-  const leftMs = (keys.expiresMs ?? Number.POSITIVE_INFINITY) - nowMs();
-  if (leftMs < TIMER_MS_MAX) setTimeout(() => session.value === user && endSession(), leftMs);
+  const user = await fetchAbout()
+    .then(() => readSession(login))
+    .catch((error: unknown) => {
+      endSession();
+      throw error;
+    });
+  reclaimKey(user);
+  const leftMs = (user.expiresMs ?? Number.POSITIVE_INFINITY) - nowMs();
+  if (leftMs < TIMER_MS_MAX) expiry = setTimeout(() => endSession(EXPIRED), leftMs);
   session.set(user);
   const home = onlyFolder();
   if (home !== undefined && location.hash === "") history.replaceState(null, "", hrefOf(home));
+}
+
+/** Reads the session again. New rights reload the page's data, and a login that no longer works ends. */
+export function rereadSession(): Promise<void> {
+  rereading ??= reread().finally(() => {
+    rereading = null;
+  });
+  return rereading;
+}
+
+async function reread(): Promise<void> {
+  const before = session.value;
+  if (before === null) return;
+  const { token, ...keys } = before;
+  try {
+    const user = await readSession(token === null ? keys : { token }, before);
+    const isSame = Object.entries(user).every(
+      ([name, value]) => JSON.stringify(value) === JSON.stringify(before[name as keyof Session]),
+    );
+    if (isSame || session.value !== before) return;
+    session.set(user);
+    refresh();
+  } catch (error) {
+    if (
+      session.value === before &&
+      error instanceof RequestFailure &&
+      ENDED_CODES.includes(error.code)
+    )
+      endSession(before.sessionToken ? EXPIRED : `You were signed out. ${messageOf(error)}`);
+  }
 }
 
 /** Call this once a key's secret has been changed. If it is the tab's own key, the session goes on with it. */
@@ -101,12 +161,19 @@ export function noteNewSecret(accessKey: string, secretKey: string): void {
   session.set({ ...user, secretKey });
 }
 
-function endSession(): Error {
-  const ended = new Error("Your session has expired or was revoked. Sign in again to go on.");
+/** Notes the tab's temporary key for revocation, which follows when any tab shows the sign-in form. */
+export function leaveSession(): void {
+  const login = session.value ?? JSON.parse(sessionStorage.getItem(STORED) ?? "null");
+  if (login !== null) leaveKey(login);
+}
+
+/** The only way to the sign-in form. It leaves nothing with which the tab could sign in again. */
+export function endSession(reason?: string): void {
+  leaveSession();
   sessionStorage.removeItem(STORED);
-  signInFailure.set(ended);
+  clearTimeout(expiry);
+  signInFailure.set(reason);
   session.set(null);
-  return ended;
 }
 
 export async function resumeSession(): Promise<void> {
@@ -114,10 +181,24 @@ export async function resumeSession(): Promise<void> {
   if (stored !== null) await signIn(JSON.parse(stored), true);
 }
 
-/** Signs out and reloads the page, so that no credentials stay in memory. */
-export function signOut(): void {
-  sessionStorage.removeItem(STORED);
-  location.replace(location.pathname);
+/** Sends every request that has credentials. A refusal may mean that they, or their rights, have changed. */
+function send(...request: Parameters<typeof sendXhr>): Promise<XMLHttpRequest> {
+  return sendXhr(...request).catch((error: unknown) => {
+    const isRefusal =
+      error instanceof RequestFailure && (error.status === 403 || ENDED_CODES.includes(error.code));
+    if (isRefusal) void rereadSession();
+    throw error;
+  });
+}
+
+/** Reads one of the admin port's reports, such as `overview`. */
+export async function fetchReport<T>(route: string, signal: AbortSignal): Promise<T> {
+  const user = requireSession();
+  const headers =
+    user.token === null
+      ? signedHeaders(user, adminAsk("GET cairn-health"), nowMs())
+      : { authorization: `Bearer ${user.token}` };
+  return JSON.parse((await send("GET", `admin/${route}`, headers, { signal })).responseText);
 }
 
 export async function callAdmin<T>(
@@ -127,7 +208,7 @@ export async function callAdmin<T>(
 ): Promise<T> {
   const headers = { authorization: `Bearer ${token}` };
   const sending = body && { body: JSON.stringify(body) };
-  const answer = await sendXhr(body ? "POST" : "GET", `admin/s3/${route}`, headers, sending);
+  const answer = await send(body ? "POST" : "GET", `admin/s3/${route}`, headers, sending);
   return JSON.parse(answer.responseText);
 }
 
@@ -153,21 +234,18 @@ export async function callOperation<T>(
   return JSON.parse(responseText || "null");
 }
 
-/** Whether the gateway allowed an action at sign-in. This hides what would be refused, and enforces nothing. */
+/** Whether the gateway allowed an action when last asked. This hides what would be refused, and enforces nothing. */
 export const may = (action: AccountAction): boolean => requireSession().actions.includes(action);
 
 /** Sends an S3 request. A read is retried after transient errors, and a write only if it has `timeoutMs`. */
-export async function callS3(
-  call: ConsoleCall,
-  keys: SigningKeys = requireSession(),
-): Promise<XMLHttpRequest> {
+export async function callS3(call: ConsoleCall, keys?: SigningKeys): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
   for (let failedMs: number | undefined; ; ) {
+    const headers = signedHeaders(keys ?? requireSession(), call, nowMs());
     try {
-      return await sendXhr(method, urlOf(call), signedHeaders(keys, call, nowMs()), call);
+      return await send(method, urlOf(call), headers, call);
     } catch (error) {
       if (!(error instanceof RequestFailure) || call.signal?.aborted) throw error;
-      if (keys.sessionToken && ENDED_CODES.includes(error.code)) throw endSession();
       if (error.code === "RequestTimeTooSkewed" && failedMs === undefined) await fetchAbout();
       else if (!error.isPassing || performance.now() - (failedMs ?? performance.now()) >= timeoutMs)
         throw error;

@@ -3,8 +3,8 @@
  */
 import type { ComponentChildren, JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
-import { escapeLine } from "../../base/text.ts";
-import { grantedPrefixes, presignedLink } from "../api/session.ts";
+import { escapeLine, shellQuote } from "../../base/text.ts";
+import { fetchAbout, grantedPrefixes, presignedLink } from "../api/session.ts";
 import type { UnsignedRequest } from "../api/sign.ts";
 import {
   type ConsoleRoute,
@@ -13,6 +13,7 @@ import {
   messageOf,
   type Pages,
   parentPrefix,
+  useLoad,
 } from "./state.ts";
 
 type Parent = { readonly children?: ComponentChildren };
@@ -148,6 +149,13 @@ export function Copyable({ text }: { text: string }): JSX.Element {
   );
 }
 
+/** A `cairn` command inside a sentence. On the node's own machine it names the node, which it may not find by itself. */
+export function Command({ line }: { line: string }): JSX.Element {
+  const { value, error } = useLoad(fetchAbout);
+  if (value === undefined && error === undefined) return <>…</>;
+  return <code>{value?.dir ? `${line} --cluster ${shellQuote(value.dir)}` : line}</code>;
+}
+
 /** A download link. Its URL is presigned again on each click, so that it has not expired. */
 export function Download({
   ask,
@@ -159,7 +167,7 @@ export function Download({
   const renew = ({ currentTarget }: Event): void =>
     (currentTarget as Element).setAttribute("href", presignedLink(ask));
   return (
-    <a class="button" download href={presignedLink(ask)} onClick={renew} onContextMenu={renew}>
+    <a class="button" download="" href={presignedLink(ask)} onClick={renew} onContextMenu={renew}>
       {label}
     </a>
   );

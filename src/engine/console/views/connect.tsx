@@ -6,7 +6,7 @@ import { shellQuote } from "../../base/text.ts";
 import type { ConsoleInfo } from "../../node/console/about.ts";
 import { REGION } from "../../s3/api/auth/keys.ts";
 import { fetchAbout, requireSession } from "../api/session.ts";
-import { Await, Copyable, Section, timeText } from "../parts/elements.tsx";
+import { Await, Command, Copyable, Section, timeText } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
 
 function connectScript({ s3, hasOwnAuthority }: ConsoleInfo): string {
@@ -18,7 +18,7 @@ function connectScript({ s3, hasOwnAuthority }: ConsoleInfo): string {
   // A person from a provider has no other key than this temporary one.
   const secret = sessionToken
     ? `${shellQuote(secretKey)}\nexport AWS_SESSION_TOKEN=${shellQuote(sessionToken)}`
-    : "YOUR-SECRET-KEY";
+    : "YOUR-SECRET-KEY\nunset AWS_SESSION_TOKEN";
   const alias = sessionToken
     ? `export MC_HOST_cairn="${s3?.replace("//", () => "//$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY:$AWS_SESSION_TOKEN@")}"`
     : 'mc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"';
@@ -42,7 +42,7 @@ export function Connect(): JSX.Element {
       {expiresMs && (
         <p class="note">
           This is your temporary key. Keep it secret. It has your rights until {timeText(expiresMs)}
-          .
+          , and ends earlier if you sign out or close this tab.
         </p>
       )}
       <Await for={useLoad(fetchAbout)}>
@@ -51,11 +51,11 @@ export function Connect(): JSX.Element {
             {about.hasOwnAuthority && (
               <p class="note warn">
                 Every client must trust this cluster's own certificate authority.{" "}
-                <a href="ca-cert.pem" download>
+                <a href="ca-cert.pem" download="ca-cert.pem">
                   Download ca-cert.pem
                 </a>
                 . If your browser does not trust this page, compare it with what{" "}
-                <code>cairn tls ca</code> prints.
+                <Command line="cairn tls ca" /> prints.
               </p>
             )}
             <Copyable text={connectScript(about)} />

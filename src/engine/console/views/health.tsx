@@ -3,32 +3,35 @@
  */
 import type { JSX } from "preact";
 import { Dashboard, Summary } from "../../page/dashboard.tsx";
-import { fetchPageJson, type RouteReader, useFeed } from "../../page/feed.ts";
-import { adminAsk, callOperation, nowMs, requireSession } from "../api/session.ts";
-import { signedHeaders } from "../api/sign.ts";
-import { ErrorNotice } from "../parts/elements.tsx";
-import { useLoad } from "../parts/state.ts";
+import { FEED_TIMEOUT_MS, feedFailure, type RouteReader, useFeed } from "../../page/feed.ts";
+import { RequestFailure } from "../api/send.ts";
+import { fetchAbout, fetchReport, requireSession } from "../api/session.ts";
+import { Command, ErrorNotice } from "../parts/elements.tsx";
+import { messageOf, useLoad } from "../parts/state.ts";
 
-const read: RouteReader = (route) => {
-  const user = requireSession();
-  const headers =
-    user.token === null
-      ? signedHeaders(user, adminAsk("GET cairn-health"), nowMs())
-      : { authorization: `Bearer ${user.token}` };
-  return fetchPageJson(`admin/${route}`, headers);
-};
+const read: RouteReader = <T,>(route: string) =>
+  fetchReport<T>(route, AbortSignal.timeout(FEED_TIMEOUT_MS)).catch((error: unknown) =>
+    feedFailure(error instanceof RequestFailure ? error.status : 0, messageOf(error)),
+  );
 
 export function Health(): JSX.Element {
   const feed = useFeed(read);
-  // If a refusal means that the session has ended, this request leads back to the sign-in.
-  useLoad(() => callOperation("GET cairn-actions"), feed.failure?.kind);
+  const { failure } = feed;
+  const hasAdminToken = useLoad(fetchAbout).value?.hasAdminToken;
   return (
     <>
       <div class="row">
         <h1 class="grow">Health</h1>
         <Summary feed={feed} />
       </div>
-      <ErrorNotice error={feed.failure?.message} />
+      {failure?.kind === "refused" && <ErrorNotice error={failure.message} />}
+      {failure?.kind === "unable" && requireSession().token === null && (
+        <p class="note warn">
+          A node that has no quorum, or is starting, cannot check your key. To see which nodes are
+          down, {hasAdminToken && "sign in with the admin token, or "}run{" "}
+          <Command line="cairn status" /> on its machine.
+        </p>
+      )}
       <Dashboard feed={feed} read={read} />
     </>
   );

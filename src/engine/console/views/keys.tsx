@@ -12,7 +12,7 @@ import { isBucketName } from "../../s3/api/request.ts";
 import { callAdmin, fetchAbout, nowMs, type OwnIdentity, requireSession } from "../api/session.ts";
 import { checkedBy } from "../parts/checked.ts";
 import { Confirm, Dialog, DialogButton, dialog, type FormReader } from "../parts/dialog.tsx";
-import { Button, Copyable, Field, SafeText, Section } from "../parts/elements.tsx";
+import { Button, Command, Copyable, Field, SafeText, Section } from "../parts/elements.tsx";
 import { Listing } from "../parts/listing.tsx";
 import { useLoad } from "../parts/state.ts";
 import { TOKEN_HINT } from "./sign-in.tsx";
@@ -92,9 +92,14 @@ function OwnKey(): JSX.Element {
       {identity && identityLine(sessionToken ? { ...identity, parent: null } : identity)}
       {grants.map(grantLine)}
       <p class="note">
-        {hasAdminToken
-          ? `To manage keys, sign in with the admin token. ${TOKEN_HINT}`
-          : "This node has no admin token, so keys are managed with the command cairn s3 key."}
+        {hasAdminToken ? (
+          `To manage keys, sign in with the admin token. ${TOKEN_HINT}`
+        ) : (
+          <>
+            This node has no admin token, so keys are managed with commands such as{" "}
+            <Command line="cairn s3 key list" />.
+          </>
+        )}
       </p>
     </Section>
   );
@@ -187,7 +192,7 @@ function KeyEditor({ old }: { old?: Key }): JSX.Element {
       <Dialog title="The key is created">
         <p class="note warn">Copy the secret now. It is not shown again.</p>
         <Copyable
-          text={`AWS_ACCESS_KEY_ID=${accessKey}\nAWS_SECRET_ACCESS_KEY=${shellQuote(secretKey)}`}
+          text={`export AWS_ACCESS_KEY_ID=${accessKey}\nexport AWS_SECRET_ACCESS_KEY=${shellQuote(secretKey)}`}
         />
       </Dialog>,
     );

@@ -3,10 +3,11 @@
  */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
+import { isRevocationDue } from "../api/left-keys.ts";
 import { leaveForProvider, listIssuers } from "../api/provider.ts";
-import { signIn, signInFailure } from "../api/session.ts";
+import { fetchAbout, signIn, signInFailure } from "../api/session.ts";
 import { useSubmit } from "../parts/dialog.tsx";
-import { Button, ErrorNotice, Field } from "../parts/elements.tsx";
+import { Button, Command, ErrorNotice, Field } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
 
 export const TOKEN_HINT =
@@ -15,6 +16,7 @@ export const TOKEN_HINT =
 export function SignIn(): JSX.Element {
   const [isAdmin, setAdmin] = useState(false);
   const issuers = useLoad(listIssuers).value?.issuers ?? [];
+  const about = useLoad(fetchAbout).value;
   const { isBusy, error, onSubmit } = useSubmit(async (field) => {
     const login = isAdmin
       ? { token: field("token").trim() }
@@ -28,6 +30,12 @@ export function SignIn(): JSX.Element {
         <img src="icon.svg" alt="" width="44" height="44" />
         <h1>Sign in to Cairn</h1>
         <ErrorNotice error={signInFailure.use()} />
+        {isRevocationDue.use() && (
+          <p class="note warn">
+            The node has not yet revoked the temporary key of the last session. This browser keeps
+            trying while the console is open.
+          </p>
+        )}
         {issuers.map(({ name, label }) => (
           <Button
             key={name}
@@ -58,11 +66,22 @@ export function SignIn(): JSX.Element {
           class={issuers.length > 0 ? "" : "main"}
           disabled={isBusy}
         />
-        <Button
-          label={isAdmin ? "Use an access key" : "Use the admin token"}
-          onClick={() => setAdmin(!isAdmin)}
-        />
-        <p class="muted">{isAdmin ? TOKEN_HINT : "On a node, cairn env prints the root key."}</p>
+        {about?.hasAdminToken !== false && (
+          <Button
+            label={isAdmin ? "Use an access key" : "Use the admin token"}
+            onClick={() => setAdmin(!isAdmin)}
+          />
+        )}
+        {isAdmin ? (
+          <p class="muted">{TOKEN_HINT}</p>
+        ) : (
+          <p class="muted">
+            On the node's machine, <Command line="cairn env" /> prints the root key. An installed
+            node needs sudo.
+            {about?.dir === null &&
+              " For a node that you started yourself, add --cluster and its directory."}
+          </p>
+        )}
       </form>
     </main>
   );

@@ -12,6 +12,8 @@ export type ConsoleInfo = {
   readonly hasAdminToken: boolean;
   /** Whether the certificate comes from the cluster's own authority, which no client knows by itself. */
   readonly hasOwnAuthority: boolean;
+  /** The node's directory, for the commands that a page prints. Only a browser on its machine is told. */
+  readonly dir: string | null;
 };
 
 /** The fixed host name for which the console signs S3 requests, since a proxy may change the real one. */

@@ -15,6 +15,7 @@ import {
   splitTarget,
   textAnswer,
 } from "../../http/types.ts";
+import { isLoopback } from "../../os/endpoint.ts";
 import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { Payload } from "../../s3/api/body/payload.ts";
 import { S3Error } from "../../s3/api/errors.ts";
@@ -59,7 +60,7 @@ export async function answerConsole(
     if (path === "/s3") return await relayS3(request, parts.s3);
     if (path === "/sign-in") return await relaySignIn(request, parts.s3);
     if (path === "/oauth_callback") return await answerFile("console", request.method, "");
-    if (path === "/about") return jsonAnswer(200, parts.about());
+    if (path === "/about") return jsonAnswer(200, aboutFor(request, parts.about()));
     if (path === "/ca-cert.pem") return await answerAuthority(parts);
     if (REPORTS.includes(path) && request.headers.get("authorization")?.startsWith("AWS"))
       return await reportToKey(request, path.slice("/admin".length), parts);
@@ -68,6 +69,11 @@ export async function answerConsole(
   } catch (error) {
     return error instanceof S3Error ? errorAnswer("USAGE", error.message) : failureAnswer(error);
   }
+}
+
+function aboutFor({ address, headers }: S3Request, about: ConsoleInfo): ConsoleInfo {
+  const isProxied = [...headers.keys()].some((name) => /forwarded|^x-real-ip$|^via$/.test(name));
+  return isLoopback(address) && !isProxied ? about : { ...about, dir: null };
 }
 
 /** Reads a route of the admin port as the node itself. Nothing of a client's request gets there. */
@@ -100,7 +106,8 @@ async function reportToKey(
 /** The certificate of the cluster's own authority, which the admin port also gives to anyone. */
 async function answerAuthority(parts: ConsoleParts): Promise<HttpAnswer> {
   const { certificate } = JSON.parse(fromUtf8((await readAsNode("/authority", parts)).body));
-  return textAnswer(200, "application/x-pem-file", certificate, NO_STORE);
+  const headers = { ...NO_STORE, "content-disposition": 'attachment; filename="ca-cert.pem"' };
+  return textAnswer(200, "application/x-pem-file", certificate, headers);
 }
 
 async function relayAdmin(request: S3Request, parts: ConsoleParts): Promise<HttpAnswer> {

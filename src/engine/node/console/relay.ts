@@ -2,7 +2,9 @@
  * Hands `/s3?path=/BUCKET/KEY&…` to the node's S3 gateway, and makes its response harmless in the
  * console's origin. The path travels in the query, where browsers and proxies leave `..` and `//` alone.
  */
+import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { parseXml } from "../../s3/api/body/xml.ts";
 import type { ResponseHead } from "../../s3/api/data/plans.ts";
 import {
   encodePath,
@@ -52,7 +54,20 @@ export async function relayS3(
       download: (head, plan, ended) => lane.download(harmless(head, name), plan, ended),
     },
   });
-  return response && { ...response, ...harmless(response, name) };
+  const shown = response && isLink ? inWords(response) : response;
+  return shown && { ...shown, ...harmless(shown, name) };
+}
+
+/** Turns a link's error document into sentences, since a person reads it, and no program. */
+function inWords(response: S3Response): S3Response {
+  const { status, body } = response;
+  if (status < 400 || typeof body !== "string" || body === "") return response;
+  const advice =
+    status >= 500
+      ? "The download is not available now. Try again later."
+      : "This link has expired, or no longer works. Ask whoever sent it for a new one.";
+  const reason = parseXml(utf8(body), "Error").text("Message");
+  return { ...response, body: `${advice}\n\nThe reason: ${reason}\n` };
 }
 
 /** Hands a step of the sign-in at a provider to STS. It is a POST to `/`, which reaches no bucket. */

@@ -3,6 +3,7 @@
  * `listen.s3`. The port listens from the first moment and answers 503 until the node is ready.
  */
 
+import { resolve } from "node:path";
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -174,6 +175,7 @@ export class S3Host {
         vkey: vkeyOf(this.node.merge.origin, 1, this.node.merge.logPublicKey),
         hasAdminToken: this.node.adminToken !== null,
         hasOwnAuthority: this.node.tls?.auto != null,
+        dir: resolve(this.node.dir),
       }),
       s3: (request) => this.answer(request),
       adminToken: () => this.node.adminToken,

@@ -22,6 +22,7 @@ import {
   revocationIdOf,
   SCOPE_COUNT_MAX,
   SESSION_SECONDS,
+  signOutIdOf,
   URL_BYTES_MAX,
 } from "../metadata/issuers.ts";
 import { ATTACHED_COUNT_MAX } from "../metadata/schema.ts";
@@ -31,6 +32,9 @@ import { type Change, checkCount, type Directory } from "./directory.ts";
 export const ISSUER_COUNT_MAX = 32;
 export const ROLE_COUNT_MAX = 1_000;
 const REVOCATION_COUNT_MAX = 10_000;
+/** The most outlived revocations that one change removes. */
+const PRUNED_COUNT_MAX = 100;
+const REVOCATION_KEPT_MS = SESSION_SECONDS.max * 1_000;
 
 type IssuerFields = Omit<IssuerRow, "sealed" | "nameSpace"> & Omit<IssuerSecrets, "secretKey">;
 export type IssuerChange = Change<IssuerFields & { isKubernetes: boolean }>;
@@ -209,17 +213,38 @@ export function setRole(directory: Directory, name: string, change: RoleChange):
   directory.roles.set(name, { ...role, id, claims: claims.length > 0 ? claims : null });
 }
 
+/** Removes revocations that have outlived every session. Returns the agreed time. */
+function pruneRevocations({ revocations, agreedMs }: Directory): number {
+  if (agreedMs === null)
+    throw new EngineError("NOT_READY", "a revocation needs a time on which most nodes agree");
+  const outlived = revocations
+    .entries()
+    .filter(([, { revokedMs }]) => revokedMs + REVOCATION_KEPT_MS < agreedMs);
+  for (const [id] of outlived.slice(0, PRUNED_COUNT_MAX)) revocations.set(id, null);
+  return agreedMs;
+}
+
+/**
+ * Ends one temporary key of a subject. Sign-outs leave half of the revocations to the operator, and
+ * beyond that end all of the subject's sessions, which takes one row for each subject.
+ */
+export function revokeSession(
+  directory: Directory,
+  key: Readonly<Record<"accessKey" | "issuer" | "subject", string>> & { expiresMs: number },
+): void {
+  const [{ revocations }, id] = [directory, signOutIdOf(key.accessKey)];
+  if (key.expiresMs <= pruneRevocations(directory) || revocations.get(id) !== null) return;
+  // The row is dated back, so that it is removed once the key has expired.
+  if (revocations.size < REVOCATION_COUNT_MAX / 2)
+    revocations.set(id, { revokedMs: Math.max(1, key.expiresMs - REVOCATION_KEPT_MS) });
+  else revokeSubject(directory, key.issuer, key.subject);
+}
+
 /** Ends a subject's sessions, and refuses the tokens that it has got so far. */
 export function revokeSubject(directory: Directory, issuer: string, subject: string): void {
   issuerNamed(directory, issuer);
   checkLines("a subject", [subject], CLAIM_BYTES_MAX);
-  const { revocations, agreedMs } = directory;
-  if (agreedMs === null)
-    throw new EngineError("NOT_READY", "a revocation needs a time on which most nodes agree");
-  const isOver = ([, { revokedMs }]: [string, { revokedMs: number }]): boolean =>
-    revokedMs + SESSION_SECONDS.max * 1_000 < agreedMs;
-  const [outlived] = revocations.entries().find(isOver) ?? [];
-  if (outlived !== undefined) revocations.set(outlived, null);
+  const [{ revocations }, agreedMs] = [directory, pruneRevocations(directory)];
   const id = revocationIdOf(issuer, subject);
   const old = revocations.get(id);
   if (old === null) checkCount("revoked subjects", revocations.size + 1, REVOCATION_COUNT_MAX);

@@ -82,6 +82,9 @@ export const issuerIn = (author: string): string | null => /^(.*?)\//.exec(autho
 export const revocationIdOf = (issuer: string, subject: string): string =>
   sha256(utf8(authorOf(issuer, subject))).toHex();
 
+/** The ID under which one temporary key is revoked. No issuer has an empty name. */
+export const signOutIdOf = (accessKey: string): string => revocationIdOf("", accessKey);
+
 /** The issuers or the roles, each with its name. */
 export const namedRows = <T>(
   rows: S3Rows,

@@ -4,7 +4,7 @@
  */
 
 import { groupRow, identityKeys, isParentGone } from "../../metadata/identities.ts";
-import { issuerKeys, issuerRow } from "../../metadata/issuers.ts";
+import { issuerKeys, issuerRow, signOutIdOf } from "../../metadata/issuers.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { type Identity, keyRow, rowKeys } from "../../metadata/schema.ts";
 import { parseNamedPolicy } from "../access/named-policy.ts";
@@ -105,6 +105,7 @@ function derivedFromIssuer(
   derivation: Derivation,
   web: WebIdentity,
 ): Derived | null {
+  if (rows.has(issuerKeys.revocation(signOutIdOf(accessKey)))) return null;
   const row = rows.get(issuerKeys.issuer(web.issuer), issuerRow);
   const issuer = row && openIssuer(keyring, web.issuer, row);
   const policies = presentPoliciesOf(rows, web);

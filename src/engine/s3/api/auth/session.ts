@@ -31,6 +31,10 @@ type SealedSession = Session & { readonly salt: string };
 export const sessionSecretOf = (parent: ParentSecret, { salt }: SealedSession): string =>
   createHmac("sha256", parent.secretKey).update(salt).digest("hex").slice(0, 40);
 
+/** Shows that a sign-out comes from the key's holder, since every shared link has the token. It signs nothing. */
+export const signOutProofOf = ({ salt }: SealedSession): string =>
+  createHmac("sha256", salt).update("sign out").digest("hex");
+
 export function issueSession(
   { keyring, random }: { readonly keyring: Keyring; readonly random: Random },
   parent: ParentSecret,

@@ -137,7 +137,7 @@ export class XmlElement {
  * The escape that hides control characters from the XML parser: each becomes `MASK` and four hex
  * digits. Object keys may contain them, but XML 1.0 forbids them, even as character references.
  */
-const MASK = "\ufdd0";
+export const MASK = "\ufdd0";
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must be masked
 const MASKED = /[\x01-\x08\x0b\x0c\x0e-\x1f\ufdd0\ufffe\uffff]/g;
 const REFERENCE_OR_CDATA = /&#(x[\da-fA-F]{1,8}|\d{1,8});|<!\[CDATA\[.*?(?:\]\]>|$)/gs;

@@ -49,6 +49,8 @@ export async function authorizationUrl(
     ...{ response_type: "code", client_id: issuer.audience, redirect_uri: pending.redirectUri },
     scope: [...new Set(["openid", ...scopesOf(issuer, metadata.scopes_supported)])].join(" "),
     ...{ state: pending.state, nonce: nonceOf(pending), code_challenge_method: "S256" },
+    // The provider's cookie may be that of whoever used this browser before, so it must ask again.
+    ...{ prompt: "login", max_age: "0" },
     code_challenge: await oauth.calculatePKCECodeChallenge(pending.verifier),
   };
   for (const [name, value] of Object.entries(parameters)) url.searchParams.set(name, value);

@@ -6,7 +6,13 @@
 
 import { toPromise } from "../../../host/task.ts";
 import { readBarrier } from "../../chunks/deps.ts";
-import { ISSUER_COUNT_MAX, isIssuerOrRoleName, ROLE_COUNT_MAX } from "../../identity/issuers.ts";
+import { editIdentities } from "../../identity/edit.ts";
+import {
+  ISSUER_COUNT_MAX,
+  isIssuerOrRoleName,
+  ROLE_COUNT_MAX,
+  revokeSession,
+} from "../../identity/issuers.ts";
 import {
   authorOf,
   issuerKeys,
@@ -19,7 +25,8 @@ import { accountEffect } from "../access/key-rights.ts";
 import { logSignIn } from "../auth/access-lines.ts";
 import { findKey } from "../auth/find-key.ts";
 import type { AccessKey } from "../auth/keys.ts";
-import { issueSession, type TemporaryKey } from "../auth/session.ts";
+import { issueSession, openSession, signOutProofOf, type TemporaryKey } from "../auth/session.ts";
+import { isSameSignature } from "../auth/sigv4.ts";
 import {
   admit,
   type Issuer,
@@ -47,6 +54,8 @@ const SIGN_INS_PER_SECOND_MAX = 200;
 /** How long `doctor` waits for a provider. */
 const PROBE_MS = 3_000;
 const CONSOLE_SECONDS = 12 * 3_600;
+/** How long before a sign-in in the console the provider may have checked the person. */
+const AUTHENTICATED_SECONDS_MAX = 300;
 
 export type ProviderProblem = { readonly issuer: string; readonly problem: string };
 export type Form = ReadonlyMap<string, string>;
@@ -115,6 +124,18 @@ function isSignInDenied(call: S3Call, key: AccessKey): boolean {
   });
 }
 
+/** Ends the temporary key of a sign-in in the console. It can be repeated. */
+async function signOut({ services }: S3Call, form: Form): Promise<object> {
+  const accessKey = form.get("AccessKey") ?? "";
+  const session = openSession(services.keyring, accessKey, form.get("Token") ?? "");
+  const { web, parent, expiresMs } = session;
+  if (web === undefined || !isSameSignature(form.get("Proof") ?? "", signOutProofOf(session)))
+    throw new S3Error("AccessDenied");
+  const key = { ...web, accessKey, expiresMs };
+  await toPromise(editIdentities(services, parent, (directory) => revokeSession(directory, key)));
+  return {};
+}
+
 /** Of the refusals of several issuers, the one that says the most comes first. */
 const rankOf = (error: unknown): number =>
   error instanceof UnknownToken
@@ -175,6 +196,7 @@ export class SignIn {
     const action = form.get("Action");
     if (action === "BeginSignIn") return this.guarded(call, () => this.begin(call, form));
     if (action === "FinishSignIn") return this.guarded(call, () => this.finish(call, form));
+    if (action === "SignOut") return this.guarded(call, () => signOut(call, form));
     if (action !== "ListIssuers") return null;
     const shown = issuersIn(call.services).filter(isForConsole);
     return Promise.resolve({ issuers: shown.map(({ name, label }) => ({ name, label })) });
@@ -212,6 +234,14 @@ export class SignIn {
       ...{ response: field("Response"), aheadMs: (await agreedTime(call)) - call.nowMs },
     });
     const verified = await this.verify(call, [issuer], idToken, accessToken);
+    // Whoever sits at the browser can take the demand to ask again out of the provider's address.
+    const ageS =
+      (await agreedTime(call)) / 1_000 - Number(verified.claims["auth_time"] ?? Number.NaN);
+    if (ageS > AUTHENTICATED_SECONDS_MAX)
+      throw new S3Error(
+        "AccessDenied",
+        "The provider did not ask who you are just now. Sign out at the provider, and try again.",
+      );
     const roles = call.services.table.deps
       .read((rows) => namedRows(rows, issuerKeys.role(""), roleRow, ROLE_COUNT_MAX))
       .filter(([, role]) => role.issuer === issuer.name);
@@ -219,7 +249,10 @@ export class SignIn {
     const session = await this.issue(call, verified, { roles, usesClaim: true }, terms);
     const { accessKey, secretKey, token: sessionToken, expiresMs, claims } = session;
     const name = displayNameOf(claims) ?? claims.sub;
-    return { accessKey, secretKey, sessionToken, expiresMs, name };
+    const signOutProof = signOutProofOf(
+      openSession(call.services.keyring, accessKey, sessionToken),
+    );
+    return { accessKey, secretKey, sessionToken, expiresMs, name, signOutProof };
   }
 
   /** Finds the issuer that accepts a token. None waits for the provider of another. */
