@@ -194,6 +194,15 @@ browserTest("an open dialog of an ended session is not shown to the next person"
   expect(await page.locator("dialog").count()).toBe(0);
 });
 
+browserTest(
+  "a page that the browser kept for its Back button does not keep its session",
+  async () => {
+    // Playwright turns that cache off, so the test sends its event.
+    await page.evaluate('dispatchEvent(new PageTransitionEvent("pageshow", { persisted: true }))');
+    await page.locator(".sign-in").waitFor();
+  },
+);
+
 browserTest("an expired link says so in words", async () => {
   await page.goto(live.url + signedUrl(live.s3Key, { path: "docs/a" }, Date.now() - 660_000, 600));
   expect(await page.locator("body").textContent()).toBe(

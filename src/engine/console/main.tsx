@@ -4,7 +4,7 @@
 import { type JSX, render } from "preact";
 import { useEffect, useLayoutEffect } from "preact/hooks";
 import "./console.css";
-import { reclaimKey, revokeLeftKeys } from "./api/left-keys.ts";
+import { revokeLeftKeys } from "./api/left-keys.ts";
 import { finishSignIn, isBackFromProvider } from "./api/provider.ts";
 import {
   endSession,
@@ -136,7 +136,8 @@ addEventListener(
 );
 // A tab cannot tell whether it is closed or reloaded, so it leaves its key, and takes it back if it returns.
 addEventListener("pagehide", leaveSession);
-addEventListener("pageshow", () => session.value && reclaimKey(session.value));
+// A page that the browser kept for its Back button may hold a session that has ended since.
+addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
 // Stop the browser from opening a file that is dropped outside the drop zone.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
 await (isBackFromProvider() ? finishSignIn() : resumeSession()).catch((failure) =>

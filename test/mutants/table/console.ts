@@ -8,6 +8,7 @@ const PORT_TEST = "console/port";
 const OTHER_SITE = [PORT_TEST, "what another site could send"] as const;
 const ATTACHMENT = [PORT_TEST, "a sandboxed attachment"] as const;
 const KEY_ROUTES = [PORT_TEST, "only the console's routes"] as const;
+const SIGN_OUT = ["s3/identity/sessions", "a sign-out needs its proof"] as const;
 const TOTALS = ["s3/rights", "does not get the totals"] as const;
 
 export const consoleMutants: readonly Mutant[] = [
@@ -63,6 +64,31 @@ export const consoleMutants: readonly Mutant[] = [
     edits: [
       [RELAY, '{ ...forGateway(request), method: "POST", target: "/" }', "forGateway(request)"],
     ],
+  },
+  {
+    name: "console.sign-out-leaves-the-key",
+    test: SIGN_OUT,
+    edits: [["rows.has(issuerKeys.revocation(signOutIdOf(accessKey)))", "false"]],
+  },
+  {
+    name: "console.signs-out-without-proof",
+    test: SIGN_OUT,
+    edits: [['!isSameSignature(form.get("Proof") ?? "", signOutProofOf(session))', "false"]],
+  },
+  {
+    name: "console.sign-outs-fill-the-revocations",
+    test: ["s3/identity/sessions", "leave room for the operator"],
+    edits: [["revocations.size < REVOCATION_COUNT_MAX / 2", "true"]],
+  },
+  {
+    name: "console.takes-an-old-authentication",
+    test: ["s3/identity/tokens", "needs its own state and verifier"],
+    edits: [["ageS > AUTHENTICATED_SECONDS_MAX", "false"]],
+  },
+  {
+    name: "console.tells-anyone-its-directory",
+    test: [PORT_TEST, "learns its directory"],
+    edits: [[ANSWER, "isLoopback(address) && !isProxied", "true"]],
   },
   {
     name: "console.opens-with-an-upgrade",

@@ -16,7 +16,15 @@ import {
 } from "../api/session.ts";
 import { ifSettingIs } from "../api/sign.ts";
 import { Confirm, Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
-import { Await, Breadcrumbs, Copyable, Field, PropertyList, Section } from "../parts/elements.tsx";
+import {
+  Await,
+  Breadcrumbs,
+  Command,
+  Copyable,
+  Field,
+  PropertyList,
+  Section,
+} from "../parts/elements.tsx";
 import { navigateTo, useLoad } from "../parts/state.ts";
 import { totalText, useTotals } from "./buckets.tsx";
 import { fetchAudit } from "./history.tsx";
@@ -114,7 +122,12 @@ function Size({ bucket }: Props): JSX.Element {
           />
         )}
       </Await>
-      {!edit && <p class="muted">A quota needs the admin token, or cairn s3 bucket quota.</p>}
+      {!edit && (
+        <p class="muted">
+          A quota needs the admin token, or a command such as{" "}
+          <Command line={`cairn s3 bucket quota ${bucket} 10G`} />.
+        </p>
+      )}
     </Section>
   );
 }
