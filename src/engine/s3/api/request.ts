@@ -10,6 +10,8 @@ import { S3Error } from "./errors.ts";
 
 /** With this header, the console's write keeps the encryption, tags and metadata of the object. */
 export const KEEP_HEADER = "x-cairn-keep";
+/** The value that the node gives that header if the replaced object has a customer's key. */
+export const KEEP_CUSTOMER_KEY = "customer-key";
 /** The header that tells the console's HEAD who may read the object without a key. */
 export const PUBLIC_HEADER = "x-cairn-public";
 /** `some` means the clients that meet a policy's conditions. */

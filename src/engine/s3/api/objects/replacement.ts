@@ -6,7 +6,7 @@ import { MARK_METADATA } from "../../feed/copies.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import type { ObjectVersion } from "../../metadata/schema.ts";
 import type { S3Call } from "../call.ts";
-import { copySourceOf, KEEP_HEADER } from "../request.ts";
+import { copySourceOf, KEEP_CUSTOMER_KEY, KEEP_HEADER } from "../request.ts";
 import { isStoredHeader, storageClassOf, taggingText } from "./attributes.ts";
 import { checkVersionId } from "./object-read.ts";
 
@@ -30,6 +30,8 @@ export function keepAttributes(call: S3Call, headers: Map<string, string>): void
       ? current
       : versionOf(checkVersionId(copySourceOf(source).query.get("versionId")));
   if (current?.encryption || origin?.encryption) keep("x-amz-server-side-encryption", "AES256");
+  // This is refused only after authorisation, so that a stranger learns nothing about the object.
+  if (current?.encryption?.isCustomer) headers.set(KEEP_HEADER, KEEP_CUSTOMER_KEY);
   if (origin === undefined) return;
   if (origin.isReduced) keep("x-amz-storage-class", storageClassOf(origin));
   // A copy takes the rest from its source by itself.
