@@ -301,6 +301,17 @@ browserTest("a replacement drops what describes the old bytes, and obeys the pol
   const head = await s3.headObject(named);
   expect(head).toMatchObject({ StorageClass, ContentLength: 2, TagCount: 1 });
   expect([head.Metadata, head.ContentEncoding]).toEqual([{ owner: "ada" }, undefined]);
+  const SSECustomerKey = Buffer.alloc(32, 7).toString("base64");
+  const SSECustomerKeyMD5 = Bun.MD5.hash(Buffer.alloc(32, 7), "base64");
+  await s3.putObject({
+    ...named,
+    Body: "x",
+    SSECustomerAlgorithm: "AES256",
+    SSECustomerKey,
+    SSECustomerKeyMD5,
+  });
+  expect(await replace()).toBe(400);
+  await s3.putObject({ ...named, Body: "x", Tagging: "a=b" });
   await setPolicy("blind", statement("Deny", "s3:PutObjectTagging", "blind/*", { Principal: "*" }));
   expect(await replace()).toBe(403);
 });

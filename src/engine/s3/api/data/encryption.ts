@@ -12,7 +12,7 @@ import { DATA_KEY_CONTEXT, type Keyring } from "../auth/keys.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
 import type { S3Call, SettingCall } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
-import type { S3Response } from "../request.ts";
+import { KEEP_CUSTOMER_KEY, KEEP_HEADER, type S3Response } from "../request.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
 
 const SSE = "x-amz-server-side-encryption";
@@ -61,6 +61,10 @@ function checkAlgorithm(algorithm: string): void {
 
 /** Chooses a new object's encryption from the request, or else the bucket's default. Null means none. */
 export function wrappingKeyFor(call: S3Call, headers: Headers = call.headers): WrappingKey | null {
+  if (headers.get(KEEP_HEADER) === KEEP_CUSTOMER_KEY)
+    throw invalid(
+      "The object is encrypted with a customer key. Replace it with a client that has that key.",
+    );
   const algorithm = headers.get(SSE);
   const customer = customerSealer(call, headers, SSE);
   if (algorithm !== undefined && customer !== null)
