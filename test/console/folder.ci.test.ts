@@ -140,3 +140,21 @@ browserTest('"Select all" takes every page, and a row can be left out', async ()
     .first()
     .waitFor({ state: "detached" });
 });
+
+browserTest("a deletion that promised to keep versions stops once versioning is off", async () => {
+  const named = { Bucket: "paused", Key: "only-copy" };
+  const setVersioning = (Status: "Enabled" | "Suspended"): Promise<unknown> =>
+    s3.putBucketVersioning({ Bucket: "paused", VersioningConfiguration: { Status } });
+  await s3.createBucket({ Bucket: "paused" });
+  await s3.putObject({ ...named, Body: "1" });
+  await setVersioning("Enabled");
+  await visit({ bucket: "paused" });
+  await page.getByLabel("Select only-copy").check();
+  await press(page, "Delete 1 selected");
+  await shows(page, "dialog", "Their versions stay");
+  await setVersioning("Suspended");
+  await press(page.locator("dialog"), "Delete");
+  await shows(page, "dialog [role=alert]", "versioning has changed");
+  await shows(page, "dialog", "It cannot be undone.");
+  expect((await s3.headObject(named)).ContentLength).toBe(1);
+});

@@ -18,6 +18,12 @@ const storedMs = ({ modified }: ObjectEntry): number => Date.parse(modified ?? "
 export const versioningOf = async (bucket: string): Promise<string> =>
   (await fetchXml({ path: bucket, query: { versioning: "" } })).text("Status") ?? "";
 
+/** Throws unless the versioning is still the one on which a dialog has based its promise. */
+export async function checkVersioning(bucket: string, shown: string | undefined): Promise<void> {
+  if ((await versioningOf(bucket)) !== shown)
+    throw new Error("The bucket's versioning has changed. Cancel, and look again.");
+}
+
 type Props = { bucket: string; chosen: readonly ObjectEntry[]; after?(): void };
 
 export function DeleteObjects(props: Props): JSX.Element {
@@ -36,9 +42,11 @@ export function DeleteObjects(props: Props): JSX.Element {
     }
     return sum;
   }, hasVersions);
+  const isKept = versioning === "Enabled" && !hasVersions;
   const remove = async (): Promise<void> => {
     let newCount = 0;
     for await (const listed of listSelectedPages(bucket, chosen, hasVersions, closed.signal)) {
+      if (isKept) await checkVersioning(bucket, versioning);
       closed.signal.throwIfAborted();
       const page = listed.filter((entry) => storedMs(entry) <= (total.value?.newestMs ?? 0));
       newCount += listed.length - page.length;
@@ -49,7 +57,6 @@ export function DeleteObjects(props: Props): JSX.Element {
       throw new Error(`Kept ${pluralized(newCount, "object")} stored since the count.`);
     props.after?.();
   };
-  const isKept = versioning === "Enabled" && !hasVersions;
   return (
     <Dialog title="Delete" verb="Delete" isDanger isBlocked={!total.value} action={remove}>
       <ul>

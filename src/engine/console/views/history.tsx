@@ -12,7 +12,7 @@ import type { StringMap, UnsignedRequest } from "../api/sign.ts";
 import { Confirm } from "../parts/dialog.tsx";
 import { Copyable, Download, SafeText, Section, Table, timeText } from "../parts/elements.tsx";
 import { useLoad, usePages } from "../parts/state.ts";
-import { versioningOf } from "./delete.tsx";
+import { checkVersioning, versioningOf } from "./delete.tsx";
 
 /** A page of the history covers this many records of the bucket. */
 const SCANNED_RECORDS = 10_000;
@@ -37,8 +37,7 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
     const [version, time] = [entry.versionId ?? "null", timeText(entry.modified)];
     const path = `${bucket}/${name}`;
     const restore = async (): Promise<unknown> => {
-      if ((await versioningOf(bucket)) !== versioning)
-        throw new Error("The bucket's versioning has changed. Cancel, and look again.");
+      await checkVersioning(bucket, versioning);
       const source = { "x-amz-copy-source": `${encodePath(path)}?versionId=${uriEncode(version)}` };
       const headers = { ...source, ...(await replacementHeaders(path, version, null)) };
       return fetchXml({ method: "PUT", path, headers });
