@@ -13,6 +13,7 @@ import {
   urlOf,
 } from "../../src/engine/console/api/sign.ts";
 import { eventually } from "../cluster/eventually.ts";
+import { sdkAt } from "../s3/cluster.ts";
 import { BrowserBench, CHROMIUM } from "./browser-bench.ts";
 import { CLIENT, PASSWORD, TestProvider } from "./oidc-provider.ts";
 import { press, shows, signInAtProvider } from "./steps.ts";
@@ -152,9 +153,14 @@ browserTest("a key ends once the node is back, if it was down at the sign-out", 
 browserTest("a reload that fails ends the stored login and its key", async () => {
   const keys = await signInAs("boss");
   failRequests(503);
+  const listing = page.waitForResponse((answer) =>
+    String(answer.request().postData()).includes("ListIssuers"),
+  );
   await page.reload();
   await shows(page, ".sign-in [role=alert]", "The node is not ready.");
+  expect((await listing).status()).toBe(503);
   failRequests(null);
+  await shows(page, "button", "Continue with corp");
   await ends(keys);
   await page.reload();
   await signInWithKey("first", true);
@@ -192,6 +198,38 @@ browserTest("an open dialog of an ended session is not shown to the next person"
   await run("user enable second");
   await signInWithKey("second", false);
   expect(await page.locator("dialog").count()).toBe(0);
+});
+
+browserTest("an upload ends with its session, and never uses the next person's key", async () => {
+  const s3 = sdkAt(live, 0, 10);
+  await run(`user create third ${SECRET} --policy readwrite`);
+  const held = Promise.withResolvers<undefined>();
+  const answer = Promise.withResolvers<Response>();
+  // Only the first attempt to complete the upload fails.
+  live.onRequest = ({ searchParams }) => {
+    if (!searchParams.has("uploadId") || searchParams.has("partNumber")) return undefined;
+    failRequests(null);
+    held.resolve(undefined);
+    return answer.promise;
+  };
+  await page.goto(`${live.url}#bucket=docs`);
+  await shows(page, ".empty", "Drop files");
+  const path = fileWith("large", "x".repeat(17 * 1_024 * 1_024));
+  await page.locator("input[type=file]").last().setInputFiles(path);
+  await held.promise;
+  await press(page, "Sign out");
+  await press(page.locator("dialog"), "Sign out");
+  await signInWithKey("third", false);
+  const next = page.waitForRequest(/uploadId/);
+  answer.resolve(new Response("", { status: 503 }));
+  expect((await next).method()).toBe("DELETE");
+  expect((await next).headers().authorization).toContain("Credential=second/");
+  await eventually(
+    () => s3.listMultipartUploads({ Bucket: "docs" }),
+    ({ Uploads }) => Uploads === undefined,
+    30_000,
+  );
+  expect((await s3.listObjectsV2({ Bucket: "docs" })).KeyCount).toBe(0);
 });
 
 browserTest(

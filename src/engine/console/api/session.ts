@@ -43,6 +43,7 @@ const ENDED_CODES = [
   "SignatureDoesNotMatch",
   "NOT_ALLOWED",
 ];
+const SIGNED_OUT = "You are signed out.";
 const EXPIRED = "Your session has expired or was revoked. Sign in again to go on.";
 /** The longest delay that a browser's timer takes. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
@@ -81,7 +82,7 @@ export async function fetchAbout(): Promise<ConsoleInfo> {
 }
 
 export function requireSession(): Session {
-  if (session.value === null) throw new Error("You are signed out.");
+  if (session.value === null) throw new Error(SIGNED_OUT);
   return session.value;
 }
 
@@ -240,8 +241,12 @@ export const may = (action: AccountAction): boolean => requireSession().actions.
 /** Sends an S3 request. A read is retried after transient errors, and a write only if it has `timeoutMs`. */
 export async function callS3(call: ConsoleCall, keys?: SigningKeys): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
+  const { accessKey } = keys ?? requireSession();
   for (let failedMs: number | undefined; ; ) {
-    const headers = signedHeaders(keys ?? requireSession(), call, nowMs());
+    const signer = keys ?? requireSession();
+    // Somebody else may have signed in since the last attempt.
+    if (signer.accessKey !== accessKey) throw new Error(SIGNED_OUT);
+    const headers = signedHeaders(signer, call, nowMs());
     try {
       return await send(method, urlOf(call), headers, call);
     } catch (error) {

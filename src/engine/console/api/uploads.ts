@@ -7,7 +7,7 @@ import { element, leaf } from "../../s3/api/body/xml.ts";
 import { messageOf, refresh, SharedState } from "../parts/state.ts";
 import { replacementHeaders } from "./objects.ts";
 import { RequestFailure } from "./send.ts";
-import { type ConsoleCall, callS3, fetchXml } from "./session.ts";
+import { type ConsoleCall, callS3, fetchXml, requireSession, session } from "./session.ts";
 
 const PART_BYTES = 16 * 1_024 * 1_024;
 const PARTS_MAX = 10_000;
@@ -81,6 +81,7 @@ export async function startUpload(upload: Upload, mayReplace: boolean): Promise<
 
 async function store(upload: Upload, signal: AbortSignal): Promise<void> {
   const { file } = upload;
+  const owner = requireSession();
   const condition = upload.mayReplace ? {} : { "if-none-match": "*" };
   const base = { path: `${upload.bucket}/${upload.key}`, timeoutMs: TIMEOUT_MS };
   const kept = upload.mayReplace && (await replacementHeaders(base.path, null));
@@ -105,7 +106,9 @@ async function store(upload: Upload, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted();
     await fetchXml({ ...post, query, headers: condition, body }).catch(inDoubt);
   } catch (error) {
-    callS3({ ...base, method: "DELETE", query }).catch(() => {
+    // The owner's key also removes the parts after a sign-out.
+    const keys = session.value?.accessKey === owner.accessKey ? undefined : owner;
+    callS3({ ...base, method: "DELETE", query }, keys).catch(() => {
       change(upload, { reason: `${upload.reason} Its parts could not be removed.` });
     });
     throw error;

@@ -2,20 +2,28 @@
  * Signing in: at an identity provider, with an access key, or with the admin token.
  */
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { isRevocationDue } from "../api/left-keys.ts";
 import { leaveForProvider, listIssuers } from "../api/provider.ts";
 import { fetchAbout, signIn, signInFailure } from "../api/session.ts";
 import { useSubmit } from "../parts/dialog.tsx";
 import { Button, Command, ErrorNotice, Field } from "../parts/elements.tsx";
-import { useLoad } from "../parts/state.ts";
+import { refresh, useLoad } from "../parts/state.ts";
+
+const RETRY_MS = 3_000;
 
 export const TOKEN_HINT =
   "An installed node keeps the token in /etc/cairn/secret, and a single node in its directory, such as /data/secret. Otherwise see adminToken or adminTokenFile in the node's config.toml.";
 
 export function SignIn(): JSX.Element {
   const [isAdmin, setAdmin] = useState(false);
-  const issuers = useLoad(listIssuers).value?.issuers ?? [];
+  const listed = useLoad(listIssuers);
+  const issuers = listed.value?.issuers ?? [];
+  // The form has no Refresh button, so it asks again until the node is back.
+  useEffect(() => {
+    const timer = listed.error === undefined ? undefined : setTimeout(refresh, RETRY_MS);
+    return () => clearTimeout(timer);
+  }, [listed]);
   const about = useLoad(fetchAbout).value;
   const { isBusy, error, onSubmit } = useSubmit(async (field) => {
     const login = isAdmin
