@@ -357,6 +357,18 @@ const experiments: readonly Experiment[] = [
       "the main loads beside Tessera, etcd, qemu, MinIO and Garage; writes the tables and chart of docs/performance.md (compare [ROUNDS])",
     run: ([rounds = "3"]) => besideEtcd((etcd) => outcomeOf(compare(etcd, rounds))),
   },
+  {
+    name: "sweep",
+    description:
+      "the cost of each feature through each interface, at two sizes and beside a peer (or: sweep SUITE… --binary=PATH)",
+    async run(words) {
+      const line = 'ip link set lo up && exec bun test/sweep/bench.ts "$@"';
+      const child = Bun.spawn(["unshare", "-n", "sh", "-c", line, "sweep", ...words], {
+        stdio: ["ignore", "inherit", "inherit"],
+      });
+      return { isOk: (await child.exited) === 0, says: [] };
+    },
+  },
   ...etcdExperiments(outcomeOf, besideEtcd),
 ];
 

@@ -45,12 +45,12 @@ function flushCountOf(folder: string): number {
   return Number(fields[15]);
 }
 
-function cpuMsOf(pid: number): number {
+export function cpuMsOf(pid: number): number {
   const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]!.split(" ");
   return 10 * (Number(fields[11]) + Number(fields[12]));
 }
 
-const peakMibOf = (pid: number): number =>
+export const peakMibOf = (pid: number): number =>
   Number(/^VmHWM:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1]) / 1_024;
 
 /** Returns how long each call took, and the calls a second. */
