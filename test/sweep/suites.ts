@@ -262,7 +262,7 @@ const repl: Suite = {
     command("puts, then a diagram", typed("paxos-three", "kv put k& v", "diagram run.html")),
     command("log adds and merges", typed("merge-three", "log add text=&; merge fetch")),
     command("volume writes", typed("volume-three", "write v fill=aa")),
-    command("S3 puts", typed("table-four", "put k& size=9000")),
+    command("S3 puts", typed("table-four", "put k& 9000")),
     command("seconds of whole nodes", typed("node-three", "run 1s")),
   ],
 };

@@ -137,7 +137,7 @@ addEventListener(
 // A tab cannot tell whether it is closed or reloaded, so it leaves its key, and takes it back if it returns.
 addEventListener("pagehide", leaveSession);
 // A page that the browser kept for its Back button may hold a session that has ended since.
-addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
+window.addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
 // Stop the browser from opening a file that is dropped outside the drop zone.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
 await (isBackFromProvider() ? finishSignIn() : resumeSession()).catch((failure) =>
