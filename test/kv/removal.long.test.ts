@@ -155,6 +155,11 @@ test("a page of /kv/ passes over the keys of a removal", async () => {
     new AbortController(),
   );
   expect(JSON.parse(Buffer.concat(parts).toString())).toMatchObject({ key: "z", value: "kept" });
+  const counted = await node.store.list(
+    { prefix: NO_BYTES, after: null, limit: 9, isCount: true },
+    new AbortController(),
+  );
+  expect(JSON.parse(Buffer.concat(counted.parts).toString())).toEqual({ count: 1, key: "z" });
 });
 
 test("a transaction cannot put a key that its removal covers", () => {

@@ -192,6 +192,25 @@ describe("with all nodes", () => {
     expect([whole.status, whole.stderr, keysIn(whole.stdout)]).toEqual([0, "", keys]);
   });
 
+  test("a count is one line, and agrees with the list", async () => {
+    const counted = async (query: string): Promise<unknown[]> => {
+      const page = await ask(1, `?count&${query}`);
+      return [await page.json(), page.headers.get("x-cairn-more")];
+    };
+    expect(await counted("prefix=list/")).toEqual([{ count: 25, key: "list/24" }, "false"]);
+    expect(await counted("prefix=list/&limit=9")).toEqual([{ count: 9, key: "list/08" }, "true"]);
+    expect(await counted("prefix=none/")).toEqual([{ count: 0 }, "false"]);
+    expect(await counted("after=%7f")).toEqual([{ count: 128, keyBase64: "/wE=" }, "false"]);
+    for (const [limit, count] of [
+      ["127", "127"],
+      ["128", "128"],
+      ["5000", "128"],
+    ] as const) {
+      const ran = await bench.run("kv", "list", "--after", "\x7f", "--count", "--limit", limit);
+      expect([ran.stdout, ran.stderr !== ""]).toEqual([`${count}\n`, limit === "127"]);
+    }
+  });
+
   test("on request a list reports the version to watch from, once and before its rows, even if it is empty", async () => {
     const readVersion = versionOf(await put(0, "listed", "x"));
     const paged = (await bench.run("kv", "list", "--after", "\x7f", "--read-version", "--json"))

@@ -57,10 +57,15 @@ type Row = {
   readonly version: number;
   readonly value?: string;
   readonly valueBase64?: string;
+  /** The number of keys that the line stands for, if the node has counted them. Its key is the last one. */
+  readonly count?: number;
 };
 
-/** Keys per request. */
+/** The most keys that a node lists in one response. */
 const PAGE_COUNT = 1_024;
+
+/** A larger limit is left out of a request, since no page reaches it. */
+const LIMIT_MAX = 1_000_000_000;
 
 const WATCH_NOTICE =
   "To miss no change, pass the version from --read-version to `kv watch --from`. After a scan of several pages, the watch may repeat some changes.";
@@ -114,7 +119,8 @@ export async function listKeys(
   let mustPrintVersion = listing["read-version"] === true;
   let count = 0;
   for (;;) {
-    const path = `?${query}${behind}&limit=${Math.min(limit - count, PAGE_COUNT)}`;
+    const left = limit > LIMIT_MAX ? "" : `&limit=${limit - count}`;
+    const path = `?${query}${listing.count ? "&count" : ""}${behind}${left}`;
     const cluster = await resolveCluster(ctx.cluster);
     const { body, hasMore, header } = await requestKv(
       cluster,
@@ -134,7 +140,7 @@ export async function listKeys(
       shown.map(({ row }) => row),
       shown.map(({ text }) => `${text}\n`).join(""),
     );
-    count += page.length;
+    for (const row of page) count += row.count ?? 1;
     const last = page.at(-1);
     if (!hasMore || last === undefined) break;
     if (count === limit) {

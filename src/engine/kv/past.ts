@@ -2,8 +2,9 @@
  * Finds what a read at an old revision has to undo (docs/design/revisions.md): the first change of each
  * of its keys since then. A forward and a backward search alternate, and the first to finish wins.
  */
-import { readU64be, toHex } from "../base/bytes.ts";
+import { compareBytes, equalBytes, readU64be, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { binarySearch } from "../base/search.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { prefixEnd } from "../store/keys.ts";
 import { hasValueRow, type KvKeyChange, rowKeys } from "./schema.ts";
@@ -19,6 +20,9 @@ import {
 
 /** The forward search's head start in rows, since it is the faster one for a recent revision. */
 const HEAD_START_ROWS = 256;
+/** The limits on what a worker thread keeps for paged lists. The newest list stays whatever its size, since it was just held whole. */
+const KEPT_LISTS_MAX = 16;
+const KEPT_CHANGES_MAX = 500_000;
 
 export const missingHistoryError = (at: number): Error =>
   new EngineError("STORE_CORRUPT", `the history after revision ${at} is incomplete`);
@@ -137,4 +141,63 @@ export function* changesToUndo(
   } finally {
     back.return(undefined as never);
   }
+}
+
+/** The changes to undo in a key range for a read at `at`, as they were found at revision `upTo`. */
+export type KeptChanges = KeySpan & {
+  readonly at: number;
+  readonly upTo: number;
+  readonly changes: readonly KvKeyChange[];
+};
+
+/**
+ * Like `changesToUndo`, for a page of a list. It starts from what an earlier page has left in `kept`, and
+ * searches only the revisions since. A key's first change after a revision stays the same for ever.
+ */
+export function* changesForPage(
+  span: KeySpan,
+  source: KvView,
+  at: number,
+  kept: Set<KeptChanges>,
+): Search<readonly KvKeyChange[]> {
+  const { revision, removal } = source.state;
+  const known = [...kept].findLast(
+    (each) =>
+      each.at === at &&
+      each.upTo <= revision &&
+      equalBytes(each.end, span.end) &&
+      compareBytes(each.key, span.key) <= 0,
+  );
+  const since = known?.upTo ?? at;
+  const later = since === revision ? [] : yield* changesToUndo(span, source, since, []);
+  const changes = known === undefined ? later : withLater(known.changes, span.key, later);
+  // The event of a running bulk delete is not complete yet.
+  if (removal !== null) return changes;
+  if (known !== undefined) kept.delete(known);
+  kept.add({ key: span.key, end: span.end, at, upTo: revision, changes });
+  let count = 0;
+  for (const [place, each] of [...kept].reverse().entries()) {
+    count += each.changes.length;
+    if (place >= KEPT_LISTS_MAX || (place > 0 && count > KEPT_CHANGES_MAX)) kept.delete(each);
+  }
+  return changes;
+}
+
+/** Returns the changes of `known` from key `from` on, and those of `later` to other keys, in key order. */
+function withLater(
+  known: readonly KvKeyChange[],
+  from: Uint8Array,
+  later: readonly KvKeyChange[],
+): KvKeyChange[] {
+  const keyAt = (at: number): Uint8Array => (known[at] as KvKeyChange).key;
+  const placeOf = (key: Uint8Array, first: number): number =>
+    binarySearch(first, known.length, (at) => compareBytes(keyAt(at), key) >= 0);
+  const merged: KvKeyChange[] = [];
+  let next = placeOf(from, 0);
+  for (const change of later) {
+    const place = placeOf(change.key, next);
+    while (next < place) merged.push(known[next++] as KvKeyChange);
+    if (place === known.length || !equalBytes(keyAt(place), change.key)) merged.push(change);
+  }
+  return merged.concat(known.slice(next));
 }

@@ -6,7 +6,7 @@ import { compareBytes } from "../base/bytes.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvRange, type RangeResult } from "./commands.ts";
-import { changesToUndo, missingHistoryError } from "./past.ts";
+import { changesForPage, changesToUndo, type KeptChanges, missingHistoryError } from "./past.ts";
 import { type KvKeyChange, NO_BYTES, valueKey } from "./schema.ts";
 import { type KeySpan, toHexSpan } from "./spans.ts";
 import {
@@ -88,6 +88,8 @@ export type FindOptions = {
   readonly applied?: readonly KeySpan[] | undefined;
   /** Collects the matches. If the caller drains it at each pause, the result has only the remainder. */
   readonly found?: RangeMatches;
+  /** What the pages of lists have found in the history, which this read uses and adds to. Not with `applied`. */
+  readonly kept?: Set<KeptChanges> | undefined;
 };
 
 /** Finds the keys of a range, and pauses whenever `meter` is spent. Throws a KvFault. */
@@ -95,7 +97,7 @@ export function* findRange(
   request: KvRange,
   source: KvView,
   meter: WorkBudget,
-  { knownCount, applied = [], found = new RangeMatches(request) }: FindOptions = {},
+  { knownCount, applied = [], found = new RangeMatches(request), kept }: FindOptions = {},
 ): PausableRead<FoundRange> {
   const { view, state } = source;
   const { revision } = state;
@@ -124,8 +126,11 @@ export function* findRange(
   const names = toHexSpan(request);
   if (names.from >= names.to) return found.result(revision);
 
-  const undone =
-    at === revision ? [] : yield* metered(changesToUndo(request, source, at, applied), meter);
+  const search =
+    kept === undefined || isSingle
+      ? changesToUndo(request, source, at, applied)
+      : changesForPage(request, source, at, kept);
+  const undone = at === revision ? [] : yield* metered<readonly KvKeyChange[]>(search, meter);
   let undoneCount = 0;
   const addUndone = (): void => {
     const { key, before } = undone[undoneCount++] as KvKeyChange;

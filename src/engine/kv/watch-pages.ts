@@ -16,10 +16,15 @@ import {
   type KvView,
   toKvEntry,
 } from "./stored.ts";
+import { HistoryRuns } from "./watch-skips.ts";
 
 /** A page of watch events ends after the revision that reaches this size or `PAGE_CHANGES`. */
 const PAGE_BYTES = 256 * 1_024;
 const PAGE_CHANGES = 1_000;
+/** A page without events ends at this many changes, and becomes a run that other watches can skip. */
+const RUN_CHANGES = 256;
+/** The cost of skipping a run, as a fraction of one row read. */
+const SKIP_COST = 1 / 2;
 /** The hard limits at which a page is split within a revision. The byte limit is etcd's fragment size. */
 const CUT_BYTES = 1_536 * 1_024;
 const CUT_EVENTS = 2_000;
@@ -58,6 +63,7 @@ type Seen = {
 };
 
 export class WatchPager {
+  readonly runs = new HistoryRuns();
   private readonly seen = new Map<number | string, Seen>();
   private seenCount = 0;
   /** Caches the values read in this event-loop iteration. */
@@ -106,10 +112,16 @@ export class WatchPager {
   ): WatchEvent[] {
     const events: WatchEvent[] = [];
     const beganWithin = isMidRevision(at);
+    if (!beganWithin && !this.skipRuns(at, last, meter)) return events;
+    const first = at.next;
+    /** The keys of each revision so far, or null after a part of one. */
+    let passed: (readonly string[])[] | null = beganWithin ? null : [];
     let bytes = 0;
     let count = 0;
     do {
       const seen = this.seenAt(source, at.next, at.part, meter);
+      if (seen.isCut) passed = null;
+      passed?.push(seen.names);
       const { changes, names, low, high } = seen;
       const isCut = hasNextPart(source, seen, at.next, at.part);
       const earlierCount = events.length;
@@ -141,8 +153,24 @@ export class WatchPager {
       at.part = isCut ? at.part + 1 : 0;
       if (isCut) break;
       at.next++;
+      if (passed !== null && events.length === 0 && count >= RUN_CHANGES) {
+        if (!this.runs.has(first) || !this.runs.has(at.next - 1))
+          this.runs.add(first, at.next, passed.flat());
+        break;
+      }
     } while (!beganWithin && at.next <= last && bytes < PAGE_BYTES && count < PAGE_CHANGES);
     return events;
+  }
+
+  /** Moves `at` past the known runs that have none of its keys. Returns whether to read on from there. */
+  private skipRuns(at: HistoryCursor & HexSpan, last: number, meter: WorkBudget): boolean {
+    for (;;) {
+      const next = this.runs.skipFrom(at.next, at);
+      if (next === null) return true;
+      at.next = next;
+      meter.spend(SKIP_COST, 0);
+      if (next > last || meter.isSpent) return false;
+    }
   }
 
   private eventOf(

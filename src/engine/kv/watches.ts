@@ -239,6 +239,11 @@ export class Watches {
     return this.holding.size > 0 ? Math.min(oldestRead, this.heldAt) : oldestRead;
   }
 
+  /** Frees what lagging watches have shared, once they no longer use it. Call it a few times a second. */
+  age(): void {
+    this.pages.runs.age();
+  }
+
   /** Sends new events to the watches. Returns true if the budget ran out first. */
   advance(source: KvView, meter: WorkBudget): boolean {
     const { state } = source;

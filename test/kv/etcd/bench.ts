@@ -89,6 +89,7 @@ export class Bench {
     memory: new Map<string, unknown>(),
   };
   private stored = emptyTree;
+  private readonly readMemory = new Map<string, unknown>();
   private readonly unapplied: { version: number; ops: readonly Op[] }[] = [];
 
   constructor() {
@@ -170,6 +171,7 @@ export class Bench {
     return frozenState(
       treeSnapshot(this.stored, "bench"),
       unappliedIn(layers, spans, this.version),
+      this.readMemory,
     );
   }
 }

@@ -2,22 +2,55 @@
  * Builds a page of `GET /kv/` as JSON lines (docs/http-api.md). Short pages are built on the main
  * thread, and the others on a worker thread.
  */
-import { scan } from "../../paxos/services/kv.ts";
-import { type CollectedRead, type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
+import { scan, scanSpanOf, userKeyOf } from "../../paxos/services/kv.ts";
+import {
+  type CollectedRead,
+  type LargeRead,
+  type ReadSteps,
+  rowsUnder,
+} from "../../paxos/services/large-read.ts";
 import type { View } from "../../paxos/services/view.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { splitIntoParts, type WorkBudget } from "../range.ts";
-import { FORMAT_KEY, rowKeys } from "../schema.ts";
-import { inlineValueView } from "../stored.ts";
+import { FORMAT_KEY, kvStateIfAny, rowKeys } from "../schema.ts";
+import { inlineValueView, isBulkDeleted } from "../stored.ts";
+import { jsonLine, textOrBase64 } from "./line.ts";
 import { encodeKvLines } from "./page-lines.ts";
 
 const SHORT_ROWS = 128;
 /** Multiplies the size of a response part, so that a page of short rows fits in one and needs no joining. */
 const PART_TIMES = 2;
+/** The most keys that one page counts, which takes less than a second. */
+export const COUNTED_MAX = 250_000;
 
-export type KvListRequest = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">;
+export type KvListRequest = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit"> & {
+  /** Whether the page is a single line, with the number of its keys and the last of them. */
+  readonly isCount?: boolean;
+};
 export type ListPage = { readonly readVersion: number; readonly more: boolean };
+
+const countLine = (count: number, last: Uint8Array | undefined): Uint8Array =>
+  jsonLine({ count, ...(last && textOrBase64("key", last)) });
+
+/** Counts a page's keys, and reads no separately stored value. It pauses after every `SHORT_ROWS` rows. */
+function* countPage(request: KvListRequest, view: View, version: number): ReadSteps<ListPage> {
+  const state = kvStateIfAny(view);
+  const { from, end } = scanSpanOf(request);
+  const limit = Math.min(request.limit, COUNTED_MAX);
+  let [count, rowCount, more] = [0, 0, false];
+  let last: Uint8Array | undefined;
+  for (const row of view.range(from, end)) {
+    if (++rowCount % SHORT_ROWS === 0) yield;
+    if (state?.removal != null && isBulkDeleted({ view, state }, userKeyOf(row.key), row)) continue;
+    more = count === limit;
+    if (more) break;
+    count++;
+    last = row.key;
+  }
+  yield countLine(count, last && userKeyOf(last));
+  return { readVersion: version, more };
+}
 
 /** Reads a small page of a listing. Returns null if it exceeds the meter's budget. */
 export function readShortList(
@@ -32,7 +65,8 @@ export function readShortList(
   const { rows, more } = scan({ ...request, limit }, inlineValueView(view), version, meter.bytes);
   for (const { key, value } of rows) meter.spend(1, key.length + value.length);
   if (meter.isSpent || (more && rows.length < request.limit)) return null;
-  return { parts: [encodeKvLines(rows)], result: { readVersion: version, more } };
+  const lines = request.isCount ? countLine(rows.length, rows.at(-1)?.key) : encodeKvLines(rows);
+  return { parts: [lines], result: { readVersion: version, more } };
 }
 
 export const largeListRead: LargeRead<KvListRequest, ListPage> = {
@@ -42,6 +76,7 @@ export const largeListRead: LargeRead<KvListRequest, ListPage> = {
       rowsUnder,
     ),
   *run({ view, version }, request) {
+    if (request.isCount) return yield* countPage(request, view, version);
     const { rows, more } = scan(request, inlineValueView(view), version);
     for (const part of splitIntoParts(
       rows,

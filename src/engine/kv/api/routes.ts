@@ -33,7 +33,7 @@ import {
 import { keySpan, prefixSpan } from "../spans.ts";
 import { type KvCaller, mayAccess } from "../tokens.ts";
 import { keyText } from "./line.ts";
-import type { KvListRequest, ListPage } from "./list.ts";
+import { COUNTED_MAX, type KvListRequest, type ListPage } from "./list.ts";
 import { type AppliedStore, nextWatchPage, watchLines } from "./watch.ts";
 
 export const KV_PATH = "/kv/";
@@ -177,11 +177,12 @@ async function scan(
   { revisions }: KvRouteContext,
 ): Promise<HttpAnswer> {
   const after = keyIn(request.target, "after");
-  const limit = countOf(query.get("limit"), "limit") ?? KV_ROWS_MAX;
+  const isCount = query.has("count");
+  const limit = countOf(query.get("limit"), "limit") ?? (isCount ? COUNTED_MAX : KV_ROWS_MAX);
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
   const prefix = keyIn(request.target, "prefix") ?? NO_KEY;
   expectKind(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
-  const { parts, result } = await revisions().list({ prefix, after, limit }, request);
+  const { parts, result } = await revisions().list({ prefix, after, limit, isCount }, request);
   const { readVersion, more } = result;
   const headers = {
     ...NO_STORE,
@@ -205,7 +206,7 @@ async function watch(
     access,
   }: { readonly ask: CallReplica; readonly store: AppliedStore; readonly access: KvRouteContext },
 ): Promise<HttpAnswer> {
-  for (const other of ["after", "limit"])
+  for (const other of ["after", "limit", "count"])
     if (query.has(other))
       throw new EngineError("USAGE", `watch and ${other} are mutually exclusive`);
   const wanted = {

@@ -23,6 +23,7 @@ import {
   type TxnOperation,
 } from "../commands.ts";
 import { visibleLeaseIds } from "../leases.ts";
+import type { KeptChanges } from "../past.ts";
 import {
   type FindOptions,
   type FoundRange,
@@ -65,6 +66,7 @@ const PARTS_PER_GROUP = 4;
 /** The memory limit for caching items between the sizing pass and the encoding pass. The rest are read again. */
 const KEPT_BYTES_MAX = 16 * 1_024 * 1_024;
 const ITEM_BYTES = 160;
+const KEPT_CHANGES = "kv.changes";
 /** The protobuf field number of `TxnResponse.responses`. */
 const RESPONSES_FIELD = 3;
 const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 } as const;
@@ -77,6 +79,7 @@ type Pieces = (Uint8Array | Listing)[];
 type ResponseContext = {
   readonly source: KvView;
   readonly encoding: Encoding;
+  readonly memory: FrozenState["memory"];
   keepableBytes: number;
 };
 
@@ -240,12 +243,13 @@ function answer<Ask extends EncodingRequest, Result>(
   return {
     name,
     spansOf: (ask) => [rowsUnder(rowKeys.state), ...spansOf(ask)],
-    *run({ view }: FrozenState, ask) {
+    *run({ view, memory }: FrozenState, ask) {
       const state = kvStateOf(view);
       invariant(state !== null, "the etcd API reads a store that has revisions");
       const answering = {
         source: { view, state },
         encoding: ask.encoding,
+        memory,
         keepableBytes: KEPT_BYTES_MAX,
       };
       let built: Built<Result>;
@@ -283,7 +287,10 @@ export const largeRangeRead = answer(
     ...(range.revision === 0 ? [] : HISTORY_ROWS),
   ],
   function* (answering, { range, knownCount, bytesMax = Infinity, header, encoding }) {
-    const lister = keysOf(answering, range, { knownCount }, ETCD_METHODS.range, "kvs");
+    const { memory } = answering;
+    if (!memory.has(KEPT_CHANGES)) memory.set(KEPT_CHANGES, new Set());
+    const kept = range.limit > 0 ? (memory.get(KEPT_CHANGES) as Set<KeptChanges>) : undefined;
+    const lister = keysOf(answering, range, { knownCount, kept }, ETCD_METHODS.range, "kvs");
     const { runs, result } = yield* measure(answering, lister);
     if ((runs[0]?.[0]?.length ?? 0) > bytesMax) throw new KvFault("too-large");
     const { revision, more, count } = result;

@@ -258,6 +258,7 @@ export class RevisionStore {
 
   /** Runs on every node, and asks the leader to retain the compacted events that local watches are reading. */
   async keepWatched(): Promise<void> {
+    this.watches.age();
     const [read, compacted] = [this.watches.takeOldestRead(), this.state()?.compacted ?? 0];
     // The event of the compacted revision stays, but the values that it replaced do not.
     if (read <= compacted)

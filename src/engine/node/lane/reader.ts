@@ -28,12 +28,17 @@ const TIME_SLICE_MS = 6;
 /** A step also ends at this many bytes, which the main thread holds until its client has read them. */
 const STEP_BYTES = 1_024 * 1_024;
 
+/** What reads have left for later ones is dropped this long after the last of them began. */
+const MEMORY_MS = 10_000;
+
 export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): void {
   const known = new Map<string, LargeRead<never, unknown>>();
   const open = new Map<
     number,
     { readonly steps: ReadSteps<unknown>; readonly stored: Disposable }
   >();
+  const memory = new Map<string, unknown>();
+  const forgetting = setTimeout(() => memory.clear(), MEMORY_MS).unref();
   const drop = (id: number): void => {
     open.get(id)?.stored[Symbol.dispose]();
     open.delete(id);
@@ -74,7 +79,9 @@ export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): v
         const stored = new BorrowedSnapshot(location, ({ message }) =>
           main.notify("damaged", message),
         );
-        open.set(id, { stored, steps: read.run(frozenState(stored, unapplied), request as never) });
+        const state = frozenState(stored, unapplied, memory);
+        open.set(id, { stored, steps: read.run(state, request as never) });
+        forgetting.refresh();
       });
     },
     next: (id) => stepped(id),

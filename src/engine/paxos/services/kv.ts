@@ -10,6 +10,7 @@ import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { KV_ROWS_MAX } from "../../wire/paxos-messages.ts";
 import type { PaxosCommand } from "./command.ts";
+import type { RowSpan } from "./large-read.ts";
 import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";
 import type { View, ViewValue } from "./view.ts";
 
@@ -77,19 +78,29 @@ const put = (key: Uint8Array, value: Uint8Array, version: number): CommandResult
 const matches = (found: ViewValue | null, ifMatch: number): boolean =>
   found !== null && (ifMatch === 0 || found.version === ifMatch);
 
+/** The rows of the keys that have a prefix and follow `after`. */
+export function scanSpanOf({
+  prefix,
+  after,
+}: Pick<RequestOf<"kv.scan">, "prefix" | "after">): RowSpan {
+  const start = replicatedKeys.kv(prefix);
+  const behindAfter = after === null ? null : keySuccessor(replicatedKeys.kv(after));
+  const from = behindAfter !== null && compareBytes(behindAfter, start) > 0 ? behindAfter : start;
+  return { from, end: prefixEnd(start) };
+}
+
 export function scan(
-  { prefix, after, limit }: Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">,
+  request: Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">,
   view: View,
   readVersion: number,
   bytesMax = SCAN_BYTES_MAX,
 ): Extract<Answer, { kind: "kv.rows" }> {
-  const start = replicatedKeys.kv(prefix);
-  const behindAfter = after === null ? null : keySuccessor(replicatedKeys.kv(after));
-  const from = behindAfter !== null && compareBytes(behindAfter, start) > 0 ? behindAfter : start;
+  const { from, end } = scanSpanOf(request);
+  const { limit } = request;
   const count = Math.max(1, Math.min(limit === 0 ? KV_ROWS_MAX : limit, KV_ROWS_MAX));
   const rows: { key: Uint8Array; value: Uint8Array; version: number }[] = [];
   let bytes = 0;
-  for (const { key, value, version } of view.range(from, prefixEnd(start))) {
+  for (const { key, value, version } of view.range(from, end)) {
     bytes += key.length + value.length;
     if (rows.length === count || (rows.length > 0 && bytes > bytesMax))
       return { kind: "kv.rows", rows, readVersion, more: true };

@@ -30,6 +30,8 @@ export type FrozenState = {
   readonly version: number;
   /** The store's snapshot without the unapplied changes, so it may be older than `version`. */
   readonly stored: StoreSnapshot;
+  /** What reads leave for later ones on the same thread, by name. It is emptied when reads pause. */
+  readonly memory: Map<string, unknown>;
 };
 
 export type LargeRead<Ask, Result> = {
@@ -107,7 +109,11 @@ export function unappliedIn(
   return { version, spans, rows: overlayRows.encode({ rows }), erased };
 }
 
-export function frozenState(stored: StoreSnapshot, unapplied: UnappliedChanges): FrozenState {
+export function frozenState(
+  stored: StoreSnapshot,
+  unapplied: UnappliedChanges,
+  memory = new Map<string, unknown>(),
+): FrozenState {
   const { version, spans, erased } = unapplied;
   const { rows } = overlayRows.decode(unapplied.rows);
   const isErased = (key: Uint8Array): boolean => erased.some((span) => isIn(key, span));
@@ -145,7 +151,7 @@ export function frozenState(stored: StoreSnapshot, unapplied: UnappliedChanges):
       return whole.range(from, to);
     },
   };
-  return { view, version, stored };
+  return { view, version, stored, memory };
 }
 
 const isIn = (key: Uint8Array, { from, end }: RowSpan): boolean =>
