@@ -31,6 +31,7 @@ const ETCD: Work[] = [
 const VOLUME: Work[] = [
   ["Volume, 4 KiB random reads", "4 KiB reads at depth 32", "/s"],
   ["Volume, 4 KiB random writes", "4 KiB writes at depth 32, after a fill", "/s"],
+  ["Volume, 4 KiB writes, each flushed", "4 KiB writes, each flushed", "/s"],
   ["Volume, sequential reads", "MiB/s of 128 KiB reads", " MiB/s"],
   ["Volume, sequential flushed writes", "MiB/s of overwrites, flushed every 32 MiB", " MiB/s"],
 ];

@@ -14,7 +14,7 @@ const TIMED = "--time_based --runtime=2";
 
 type Server = AsyncDisposable & { uri: string; folder: string; pids: number[] };
 type Figures = Record<string, number>;
-/** `main` leaves out the loads at depth 1 and the uncached reads. */
+/** `main` leaves out the unflushed loads at depth 1 and the uncached reads. */
 type Scope = "all" | "main";
 
 async function startCairn(program: readonly string[], answer: string): Promise<Server> {
@@ -66,10 +66,9 @@ async function measure({ uri, folder, pids }: Server, scope: Scope): Promise<Fig
     const writes = await fio(`${random("write", depth)} ${TIMED}`);
     figures[`4 KiB writes at depth ${depth}, after a fill`] = writes.iops;
   }
-  if (scope === "all")
-    figures["4 KiB writes, each flushed"] = (
-      await fio(`${random("write", 1)} ${TIMED} --fsync=1`)
-    ).iops;
+  figures["4 KiB writes, each flushed"] = (
+    await fio(`${random("write", 1)} ${TIMED} --fsync=1`)
+  ).iops;
   for (const depth of depths)
     figures[`4 KiB reads at depth ${depth}`] = (
       await fio(`${random("read", depth)} ${TIMED}`)
