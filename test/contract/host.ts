@@ -1,5 +1,6 @@
 /** `Host` and its `Files`, as one suite: the real and the simulated host both run it. Numbers cite `host/files.ts`. */
 import { describe, expect, test } from "bun:test";
+import { randomBytes } from "node:crypto";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import type { Files } from "../../src/engine/host/files.ts";
@@ -100,6 +101,26 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       expect(yield* files.writeQuickly("g", 0, ...texts.map(utf8))).toBe(true);
       expect([textOf(files, "f"), textOf(files, "g")]).toEqual([texts.join(""), texts.join("")]);
     });
+
+    check(
+      "uncached writes and reads agree with the others, aligned or not (1)",
+      function* ({ files }) {
+        for (const [at, bytes] of [
+          [8_192, 3 * 2 ** 20],
+          [4_099, 5_000],
+        ] as const) {
+          const data = randomBytes(bytes);
+          const [cached, uncached] = [Buffer.alloc(bytes), Buffer.alloc(bytes + 1)];
+          files.writeNow("x/f", at, cached);
+          const pieces = [data.subarray(0, 77), data.subarray(77)];
+          expect(yield* files.writeUncached("x/f", at, ...pieces)).toBe(true);
+          expect(files.readNow("x/f", at, cached, 0, bytes)).toBe(bytes);
+          expect(files.readUncached("x/f", at, uncached, 1, bytes)).toBe(bytes);
+          expect([data.equals(cached), data.equals(uncached.subarray(1))]).toEqual([true, true]);
+        }
+        expect(files.readUncached("missing", 0, new Uint8Array(4_096), 0, 4_096)).toBe(0);
+      },
+    );
 
     check("a cached read gives the right bytes or says that it would wait", function* ({ files }) {
       const into = new Uint8Array(6).subarray(1);

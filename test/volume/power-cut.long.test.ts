@@ -23,6 +23,7 @@ const LIMITS = {
   segmentBytes: 64 * 1_024,
   reserveBytes: 0,
   directBytesMin: 8_192,
+  uncachedBytesMin: 16_384,
 };
 /** The blocks in use cross the border of two table pages. */
 const [FIRST, COUNT] = [250, 12];
@@ -85,6 +86,7 @@ class Machine {
     this.versions.push([...this.versions[seq - 1]!].fill(kind === DATA ? seq : 0, at, at + count));
     expect(store.put(run, "newer", seq)).toBe("applied");
     store.journal.commit().onDone(() => body.fill(0xdb));
+    store.journal.writeZerosAhead();
     this.check(store);
   }
 
@@ -92,6 +94,7 @@ class Machine {
     const { applied } = store.position;
     yield* until((done) => store.journal.sync(done));
     this.durable = Math.max(this.durable, applied);
+    store.journal.writeZerosAhead();
   }
 
   cutPower(keep: "none" | "torn"): void {

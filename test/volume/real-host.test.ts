@@ -1,6 +1,6 @@
 /** What volumes need of the real host: numbers that do not repeat, and the truth about fallocate. */
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
-import { mkdtempSync, rmSync } from "node:fs";
+import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { toPromise } from "../../src/engine/host/task.ts";
@@ -12,7 +12,7 @@ import * as fileSystem from "../../src/engine/store/os/file-system.ts";
 afterEach(() => void mock.restore());
 
 function filesThatGet(code: string) {
-  const folder = mkdtempSync(join(tmpdir(), "cairn-files-"));
+  const folder = fs.mkdtempSync(join(tmpdir(), "cairn-files-"));
   const files = new DiskFiles(folder, "volumes", (error) => expect(error).toBeNull());
   spyOn(fileSystem, "fallocateError").mockReturnValue(code);
   spyOn(FallocateThread.prototype, "run").mockResolvedValue(code);
@@ -20,7 +20,7 @@ function filesThatGet(code: string) {
     files,
     [Symbol.dispose]() {
       files.close();
-      rmSync(folder, { recursive: true });
+      fs.rmSync(folder, { recursive: true });
     },
   };
 }
@@ -41,6 +41,24 @@ test("a disk that fallocate finds full gets no zeros", async () => {
   expect(await toPromise(full.files.provision("v/f", 0, 8_192))).toBe(false);
   expect([full.files.allocateNow("v/f", 8_192), full.files.size("v/f")]).toEqual([false, 0]);
 });
+
+test.skipIf(process.platform !== "linux")(
+  "a file system that refuses O_DIRECT gets the same bytes through its cache",
+  async () => {
+    using plain = filesThatGet("ENOTSUP");
+    const { openSync } = fs;
+    let refusals = 0;
+    spyOn(fs, "openSync").mockImplementation((path, flags, mode) => {
+      if ((Number(flags) & fs.constants.O_DIRECT) === 0) return openSync(path, flags, mode);
+      refusals++;
+      throw Object.assign(new Error("EINVAL"), { code: "EINVAL" });
+    });
+    const [data, into] = [new Uint8Array(8_192).fill(7), new Uint8Array(8_192)];
+    expect(await toPromise(plain.files.writeUncached("v/f", 0, data))).toBe(true);
+    expect(plain.files.readUncached("v/f", 0, into, 0, into.length)).toBe(into.length);
+    expect([into, refusals]).toEqual([data, 2]);
+  },
+);
 
 test("a file system without fallocate gets zeros, and says once that it frees nothing", async () => {
   using plain = filesThatGet("ENOTSUP");

@@ -41,6 +41,8 @@ export type Files = {
     offset: number,
     length: number,
   ): number | null;
+  /** Like `readNow`, but past the page cache where the file system allows that. */
+  readUncached(file: string, at: number, into: Uint8Array, offset: number, length: number): number;
   /** Writes at an offset, creating the file and its folders if needed. Returns false if the disk is full. */
   write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
   /**
@@ -48,6 +50,8 @@ export type Files = {
    * time of a small request, and blocks the event loop once when the disk begins to stall.
    */
   writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
+  /** Like `write`, but past the page cache where the file system allows that. It still needs a sync. */
+  writeUncached(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
   writeNow(file: string, at: number, bytes: Uint8Array): boolean;
   /** Reserves space for the file's first bytes. Gives false if the disk is full. */
   allocate(file: string, bytes: number): Future<boolean>;

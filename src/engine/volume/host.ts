@@ -90,6 +90,8 @@ export const VOLUME_LIMITS = {
   spreadBytesPerSecond: 32 * MIB,
   /** A write of this size goes straight to its extent. A smaller one goes through the journal. */
   directBytesMin: 32 * 1_024,
+  /** From this size on, adjacent writes to an extent bypass the page cache, except on the owner's node. */
+  uncachedBytesMin: 128 * 1_024,
   /** How many 1 MiB pages on a node may keep the disk space of overwritten blocks, for reuse by later writes. */
   sparePages: 4_096,
   segmentBytes: 16 * MIB,

@@ -11,6 +11,12 @@ const bug = (name: string, title: string, ...edits: EditInFile[]): Mutant => ({
   edits: edits.map(([file, ...edit]) => [`volume/mirror/${file}`, ...edit]),
 });
 
+const pathBug = (name: string, title: string, edit: EditInFile): Mutant => ({
+  name: `volume.${name}`,
+  test: ["sim/volume-write-paths", title],
+  edits: [edit],
+});
+
 export const volumeSyncMutants: readonly Mutant[] = [
   {
     name: "host.removed-file-synced",
@@ -27,6 +33,32 @@ export const volumeSyncMutants: readonly Mutant[] = [
     test: ["host/real", "is not taken for damage"],
     edits: [["«this.open.drop(file);» // a read may", ";"]],
   },
+  {
+    name: "host.refused-direct-write-fails",
+    test: ["host/real", "uncached writes and reads agree"],
+    edits: [["if («isRefusal(cause)») return await", "false"]],
+  },
+  bug("zeros-race-with-records", POWER_CUT, ["journal", "if («!writes.isEmpty») return;", "false"]),
+  bug("zeros-over-records", POWER_CUT, [
+    "journal",
+    "Math.max(end, this.filledEnd)",
+    "Math.max(base, this.filledEnd)",
+  ]),
+  pathBug("zeros-on-a-full-disk", "only on a disk with room", [
+    "volume/mirror/journal",
+    "this.roomBytes() <= AMPLE_SEGMENTS * segmentBytes",
+    "false",
+  ]),
+  pathBug("no-ack-during-slow-sync", "keeps its lease", [
+    "volume/mirror/attachment",
+    "!wasSyncing",
+    "true",
+  ]),
+  pathBug("old-cache-is-damage", "are no damage", [
+    "volume/mirror/store",
+    'this.readStretch(stretch, target, to, "readUncached")',
+    "false",
+  ]),
   bug("no-journal-sync", POWER_CUT, [
     "journal",
     "syncs.push(this.files.sync(segmentFile(this.folder, segment)));",

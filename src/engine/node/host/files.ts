@@ -43,6 +43,7 @@ import {
 import { IO_FLUSH, IO_TRANSFER, IoActivity } from "../store/activity.ts";
 import { FallocateThread } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
+import { DirectIo } from "./direct-io.ts";
 import { FileSystemSync } from "./file-system-sync.ts";
 import { DirtyFolders } from "./folder-names.ts";
 import { CachedMeasurement } from "./measured.ts";
@@ -91,6 +92,7 @@ export class DiskFiles implements Files {
     spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
   );
   private readonly stalls = new WriteStalls();
+  private readonly direct = new DirectIo();
   private writebackCount = 0;
   private isClosed = false;
 
@@ -184,9 +186,28 @@ export class DiskFiles implements Files {
     }
   }
 
+  readUncached(file: string, at: number, into: Uint8Array, offset: number, length: number): number {
+    try {
+      const opened = this.openNow(file, false);
+      const target = into.subarray(offset, offset + length);
+      const count = this.activity.blocking(() => this.direct.read(opened, at, target));
+      if (count !== null) return count;
+    } catch (cause) {
+      return this.failedRead(file, cause);
+    }
+    return this.readNow(file, at, into, offset, length);
+  }
+
   write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
     const writing = this.using(this.transfers, file, true, (opened) =>
       writeAll(opened, at, pieces),
+    );
+    return this.futureOf(writing, (cause) => this.failedWrite(file, cause));
+  }
+
+  writeUncached(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
+    const writing = this.using(this.transfers, file, true, (opened) =>
+      this.direct.write(opened, at, pieces),
     );
     return this.futureOf(writing, (cause) => this.failedWrite(file, cause));
   }

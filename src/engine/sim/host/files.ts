@@ -150,6 +150,19 @@ export class SimFiles implements Files {
     return this.write(file, at, ...pieces);
   }
 
+  writeUncached(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
+    return this.later("write", this.transferMs, () => {
+      const bytes = concatBytes(...pieces);
+      const isWritten = this.writeNow(file, at, bytes);
+      for (const number of pagesOf(at, bytes.length)) this.open(file).uncached.add(number);
+      return isWritten;
+    });
+  }
+
+  readUncached(file: string, at: number, into: Uint8Array, offset: number, length: number): number {
+    return this.readNow(file, at, into, offset, length);
+  }
+
   readCached(
     file: string,
     at: number,

@@ -74,6 +74,7 @@ export const randomLimits = (rng: Prng): VolumeLimits => ({
   windowBytes: pickRandom(rng, [96, 512]) * KIB,
   inFlightBytes: pickRandom(rng, [32, 512]) * KIB,
   directBytesMin: pickRandom(rng, [4, 8, 8, 32]) * KIB,
+  uncachedBytesMin: 16 * KIB,
   sparePages: pickRandom(rng, [1, VOLUME_LIMITS.sparePages]),
   segmentBytes: 128 * KIB,
   syncMs: pickRandom(rng, [200, 2_000]),

@@ -27,6 +27,7 @@ import {
   stampText,
 } from "../stamp.ts";
 import type { CheckpointScheduler } from "./checkpoint-scheduler.ts";
+import { SMALL_FLUSH_BYTES } from "./journal.ts";
 import { findBlocks, prefetchTable } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 import { compareAt, kindAt, stampAt } from "./table-page.ts";
@@ -80,6 +81,7 @@ export class Attachment {
   ) {
     this.mirror = mirror;
     this.owner = owner;
+    mirror.store.isOwners = owner === mirror.store.host.self;
     this.attempt = attempt;
     this.sentMs = sentMs;
     this.link = mirror.store.host.random();
@@ -91,8 +93,11 @@ export class Attachment {
     this.sentMs = Math.max(this.sentMs, message.sentMs);
     if (message.kind !== "volume.ping") this.syncTo = Math.max(this.syncTo, message.syncTo);
     if (message.kind === "volume.write") this.write(message);
+    const wasSyncing = this.isSyncing;
     this.syncIfDue();
-    if (message.kind !== "volume.write") this.ack([]);
+    // A new sync acks when it ends. A request that is repeated during a slow one renews the lease.
+    const isAckComing = message.kind === "volume.sync" && this.isSyncing && !wasSyncing;
+    if (message.kind !== "volume.write" && !isAckComing) this.ack([]);
   }
 
   /** Applies a message's transactions. The messages that are written in one batch share an ack. */
@@ -142,6 +147,7 @@ export class Attachment {
       journal.unsyncedBytes < host.limits.syncBytes
     )
       return;
+    const isSmallFlush = isWanted && journal.unsyncedBytes <= SMALL_FLUSH_BYTES;
     this.isSyncing = true;
     this.syncedMs = nowMs;
     tasks.run(
@@ -151,6 +157,7 @@ export class Attachment {
         this.durable = Math.max(this.durable, applied);
         if (this.isReplaced) return;
         this.ack([]);
+        if (isSmallFlush) journal.writeZerosAhead();
         this.syncIfDue();
       },
     );

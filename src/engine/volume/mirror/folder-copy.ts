@@ -158,6 +158,7 @@ export class FolderCopy {
     const notes: Readonly<Record<PropertyKey, ((...words: never[]) => void) | null>> = {
       write: written,
       writeQuickly: written,
+      writeUncached: written,
       writeNow: written,
       provision: ranged,
       punch: ranged,
@@ -170,7 +171,8 @@ export class FolderCopy {
       // Only a mirror without a state removes its folder.
       removeFolder: null,
       ...{ list: null, listLater: null, size: null, identity: null, nextData: null, space: null },
-      ...{ read: null, readNow: null, readCached: null, release: null, releaseFolder: null },
+      ...{ read: null, readNow: null, readCached: null, readUncached: null },
+      ...{ release: null, releaseFolder: null },
       ...{ sync: null, syncAll: null, syncData: null, syncNames: null },
       ...{ syncAtOnce: null, canSyncAtOnce: null, startWriteback: null },
     } satisfies Record<keyof Files, unknown>;

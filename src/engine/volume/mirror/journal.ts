@@ -28,6 +28,10 @@ const STAGED_BYTES = 256 * 1_024;
 const SLACK_SHARE = 32;
 /** A journal file doubles only while there is free space for this many segments. */
 const AMPLE_SEGMENTS = 4;
+/** Up to this size, a flush gains more from zeros ahead of its records than it costs to write them. */
+export const SMALL_FLUSH_BYTES = 32 * 1_024;
+const ZERO_PAGE = new Uint8Array(4_096);
+const ZEROS_AHEAD_BYTES = 256 * 1_024;
 export const NO_RUN: BlockRun = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
 
 /** Returns the initial file size of a journal segment: a sixteenth of its full size. */
@@ -62,6 +66,8 @@ export class Journal {
   private fileBytes: number;
   /** The size of the next segment's file, or 0 if it has not been prepared. */
   private nextFileBytes = 0;
+  /** The journal offset up to which the files have been written before, with zeros or with old records. */
+  private filledEnd = 0;
   /** Resolves when the files are no longer being grown or renamed in the background. */
   private preparing: Future<void> | null = null;
   /** The numbers of the checkpointed segments whose files can be recycled. */
@@ -209,12 +215,11 @@ export class Journal {
   place(
     run: BlockRun,
     slot: number,
-    file: string,
-    at: number,
+    { file, at, uncachedFrom }: { file: string; at: number; uncachedFrom: number },
     data: Uint8Array,
     after: MirrorPosition,
   ): void {
-    this.writes.add(file, at, data);
+    this.writes.add(file, at, data, uncachedFrom);
     this.placedFiles.add(file);
     this.extraBytes += data.length;
     this.append(DIRECT_RECORD, { ...run, kind: slot }, after);
@@ -260,6 +265,29 @@ export class Journal {
       this.waiting.push(done);
       this.syncWaiting();
     }
+  }
+
+  /**
+   * Fills the space after the last record with zeros, unless enough of it is filled. The first write to
+   * space that is only allocated changes the file's metadata, which doubles the time of a small sync.
+   */
+  writeZerosAhead(): void {
+    const { end, segmentBytes, writes } = this;
+    if (this.filledEnd >= end + SMALL_FLUSH_BYTES) return;
+    // The zeros must be a batch of their own, so that they are written before any record in their range.
+    if (!writes.isEmpty) return;
+    // On a copy-on-write file system they take space.
+    if (this.roomBytes() <= AMPLE_SEGMENTS * segmentBytes) return;
+    const base = end - (end % segmentBytes);
+    const from =
+      Math.ceil((Math.max(end, this.filledEnd) - base) / ZERO_PAGE.length) * ZERO_PAGE.length;
+    const to = Math.min(from + ZEROS_AHEAD_BYTES, this.fileBytes);
+    // Page by page, since the kernel writes back as one unit what it has cached as one.
+    for (let at = from; at < to; at += ZERO_PAGE.length) {
+      writes.add(this.fileOf(end), at, ZERO_PAGE.subarray(0, to - at));
+      this.filledEnd = base + to;
+    }
+    writes.flush();
   }
 
   /** Frees the segments before `offset` for recycling, once a checkpoint has made them unnecessary. */
@@ -336,6 +364,7 @@ export class Journal {
       if (!(yield* writes.track(files.rename(segmentFile(this.folder, spare), nextFile))))
         this.spares.push(spare);
       this.nextFileBytes = files.size(nextFile);
+      this.filledEnd = (this.segmentOf(this.end) + 1) * this.segmentBytes + this.nextFileBytes;
       return this.nextFileBytes > 0;
     }
     const wanted = this.sizeFor(this.nextFileBytes, next, true);

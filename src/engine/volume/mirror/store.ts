@@ -89,6 +89,8 @@ export class BlockStore {
   readonly journal: Journal;
   readonly trail: TxnTrail;
   position: MirrorPosition; // includes journal records that are not durable yet
+  /** Whether this node owns the volume. Its mirror serves the reads, so it keeps its writes in the page cache. */
+  isOwners = false;
 
   constructor(
     { host, budget, writes, folder }: MirrorContext,
@@ -154,14 +156,11 @@ export class BlockStore {
       };
       const data = run.body.subarray(dataOffset(run, from), dataOffset(run, to));
       enter(sums, slot);
-      journal.place(
-        sums,
-        slot,
-        this.extents.fileOf(first, slot),
-        extentOffset(first),
-        data,
-        position,
-      );
+      const file = this.extents.fileOf(first, slot);
+      const uncachedFrom = this.isOwners
+        ? Number.POSITIVE_INFINITY
+        : this.host.limits.uncachedBytesMin;
+      journal.place(sums, slot, { file, at: extentOffset(first), uncachedFrom }, data, position);
     }
     for (const part of places === null ? parts : []) {
       enter(part, null);
@@ -225,11 +224,14 @@ export class BlockStore {
     for (let block = first; block < first + count; ) {
       const stretch = this.stretchAt(block, first + count);
       const to = at + (block - first) * BLOCK_BYTES;
-      const isGood = this.readStretch(stretch, target, to, false);
+      // A read-ahead during an uncached write may have left old bytes in the cache, which are no damage.
+      const isGood =
+        this.readStretch(stretch, target, to, "readNow") ||
+        this.readStretch(stretch, target, to, "readUncached");
       // After a short or failed read, the blocks are tried one by one.
       for (let step = 0; !isGood && step < stretch.count; step++) {
         const one = this.stretchAt(block + step, block + step + 1);
-        if (this.readStretch(one, target, to + step * BLOCK_BYTES, false)) continue;
+        if (this.readStretch(one, target, to + step * BLOCK_BYTES, "readNow")) continue;
         bad ??= [];
         bad.push(block + step);
       }
@@ -244,7 +246,7 @@ export class BlockStore {
     if (!this.table.isInCache(range)) return false;
     for (let block = first; block < first + count; ) {
       const stretch = this.stretchAt(block, first + count);
-      if (!this.readStretch(stretch, target, at + (block - first) * BLOCK_BYTES, true))
+      if (!this.readStretch(stretch, target, at + (block - first) * BLOCK_BYTES, "readCached"))
         return false;
       block += stretch.count;
     }
@@ -300,7 +302,7 @@ export class BlockStore {
     stretch: Stretch,
     into: Uint8Array,
     to: number,
-    isCachedOnly: boolean,
+    how: "readCached" | "readNow" | "readUncached",
   ): boolean {
     const { first, count, kind, file, at } = stretch;
     const { files } = this.host;
@@ -309,9 +311,7 @@ export class BlockStore {
       into.fill(0, to, to + bytes);
       return kind !== UNKNOWN;
     }
-    const read = isCachedOnly
-      ? files.readCached(file, at, into, to, bytes)
-      : files.readNow(file, at, into, to, bytes);
+    const read = files[how](file, at, into, to, bytes);
     const isQueued = !this.writes.isEmpty && this.writes.overlay(file, at, into, to, bytes);
     if (read !== bytes && !isQueued) return false;
     const { words } = this.table.pageOf(first);

@@ -7,7 +7,14 @@ import { EngineError } from "../../base/errors.ts";
 import type { Files } from "../../host/files.ts";
 import { Future, whenAll } from "../../host/task.ts";
 
-type Write = { readonly file: string; readonly at: number; end: number; pieces: Uint8Array[] };
+type Write = {
+  readonly file: string;
+  readonly at: number;
+  end: number;
+  pieces: Uint8Array[];
+  /** The length from which the write bypasses the page cache. */
+  readonly uncachedFrom: number;
+};
 type Batch = { readonly writes: Write[]; readonly done: Future<void> };
 
 const NOTHING = new Future<void>().resolve();
@@ -33,7 +40,7 @@ export class WriteQueue {
   }
 
   /** Queues a write. The bytes must stay as they are until the next `flush` resolves. */
-  add(file: string, at: number, bytes: Uint8Array): void {
+  add(file: string, at: number, bytes: Uint8Array, uncachedFrom = Number.POSITIVE_INFINITY): void {
     this.next ??= { writes: [], done: new Future() };
     const last = this.newest.get(file);
     if (last?.end === at) {
@@ -41,7 +48,7 @@ export class WriteQueue {
       last.end += bytes.length;
       return;
     }
-    const write = { file, at, end: at + bytes.length, pieces: [bytes] };
+    const write = { file, at, end: at + bytes.length, pieces: [bytes], uncachedFrom };
     this.next.writes.push(write);
     this.newest.set(file, write);
   }
@@ -93,12 +100,14 @@ export class WriteQueue {
     this.running = batch;
     this.next = null;
     this.newest.clear();
-    // A batch of one write has only journal records.
-    const results = batch.writes.map(({ file, at, pieces }) =>
-      batch.writes.length === 1
+    const results = batch.writes.map(({ file, at, end, pieces, uncachedFrom }) => {
+      if (end - at >= uncachedFrom)
+        return this.track(this.files.writeUncached(file, at, ...pieces));
+      // A batch of one write goes only to the journal.
+      return batch.writes.length === 1
         ? this.track(this.files.writeQuickly(file, at, ...pieces))
-        : this.attempt(file, at, ...pieces),
-    );
+        : this.attempt(file, at, ...pieces);
+    });
     whenAll(results).onDone(() => {
       if (this.isStopped) return;
       try {

@@ -120,6 +120,7 @@ export class Owner {
 
   /** Calls back when a flush quorum has made every transaction so far durable. */
   flush(done: IoDone): void {
+    this.writes.flushGuess.noteFlush();
     this.answers.when("durable", this.state.window.newest, done);
     this.replicator.plan(true);
   }

@@ -14,6 +14,7 @@ import { areaStart } from "../layers/tree.ts";
 import type { LayerViews } from "../layers/views.ts";
 import { dataOffset, fillSums, overlaps, rangeText } from "../runs.ts";
 import { stampText } from "../stamp.ts";
+import { FlushGuess } from "./flush-guess.ts";
 import type { Peer } from "./peer.ts";
 import { isOverdue, type PendingReplies, type ReplyCondition } from "./pending-replies.ts";
 import type { OwnerReads } from "./reads.ts";
@@ -56,6 +57,7 @@ const SEND_WINDOWS_AHEAD = 16;
 export class OwnerWrites {
   /** A callback for each transaction of a client. */
   watcher: ((run: BlockRun) => void) | null = null;
+  readonly flushGuess = new FlushGuess();
   private readonly owner: OwnerState;
   private readonly parts: Parts;
   /** The writes that await admission, oldest first. Each client has at most one. */
@@ -241,7 +243,9 @@ export class OwnerWrites {
         "volume.admitted",
         `keeps transaction ${stampText(run)}, bytes ${rangeText(run)}, until every mirror acks it`,
       );
-    replicator.plan(need !== "lease");
+    const isFlushLikely = isClients && this.flushGuess.noteWrite();
+    if (isFlushLikely) owner.syncTo = run.seq;
+    replicator.plan(need !== "lease" || isFlushLikely);
     answers.when(need, run.seq, (error) => {
       txn.isAnswered = true;
       done(error);
