@@ -239,6 +239,11 @@ const backups: Suite = {
       "restic restore latest --target restored",
     ),
     command(
+      "backup restore, to one node",
+      "cairn backup restore repository --dir alone --nodes 1",
+      "restic restore latest --target alone",
+    ),
+    command(
       "backup prune",
       "cairn backup prune repository --keep-last 1 --yes",
       "restic forget --keep-last 1 --prune",

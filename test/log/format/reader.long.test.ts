@@ -1,4 +1,4 @@
-import { beforeAll, expect, test } from "bun:test";
+import { beforeAll, expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
 import { concatBytes } from "../../../src/engine/base/bytes.ts";
 import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
@@ -97,6 +97,13 @@ test("a proof reads a few tiles a level, whatever the size", () => {
   big.getCount = 0;
   new LogReader(big, LOG).rootAt(BIG);
   expect(big.getCount).toBeLessThanOrEqual(3);
+});
+
+test("the proofs of neighbours share their subtrees", () => {
+  const reader = new LogReader(big, LOG);
+  const nodeAt = spyOn(reader, "nodeAt");
+  for (let index = 70_000; index < 70_100; index++) reader.inclusion(index, BIG);
+  expect(nodeAt.mock.calls.length).toBeLessThan(300);
 });
 
 test("partial tiles and bundles are prefixes of the stored ones", () => {

@@ -31,6 +31,8 @@ export class LogReader {
   private readonly snap: Snapshot;
   private readonly log: LogId;
   private readonly tiles = new Map<number, Uint8Array>();
+  /** The last audit path, from the root down. A neighbour's path has nearly the same subtrees. */
+  private readonly lastPath: { from: number; to: number; root: Hash }[] = [];
 
   constructor(snap: Snapshot, log: LogId) {
     this.snap = snap;
@@ -60,6 +62,7 @@ export class LogReader {
    */
   overrideTile(level: number, n: number, hashes: Uint8Array): void {
     this.tiles.set(level * LEVEL_STRIDE + n, hashes);
+    this.lastPath.length = 0;
   }
 
   /** Hashes `[from, to)` of one tile, as a view; throws LOG_RANGE. */
@@ -269,13 +272,19 @@ export class LogReader {
     if (!(index >= 0 && index < size))
       throw new EngineError("LOG_RANGE", `index ${index} in a tree of size ${size}`);
     const path: Hash[] = [];
+    const addSibling = (from: number, to: number): void => {
+      const last = this.lastPath[path.length];
+      const root = last?.from === from && last.to === to ? last.root : this.rootOver(from, to);
+      this.lastPath[path.length] = { from, to, root };
+      path.push(root);
+    };
     for (let from = 0, to = size; to - from > 1; ) {
       const middle = split(from, to);
       if (index < middle) {
-        path.push(this.rootOver(middle, to));
+        addSibling(middle, to);
         to = middle;
       } else {
-        path.push(this.rootOver(from, middle));
+        addSibling(from, middle);
         from = middle;
       }
     }

@@ -43,8 +43,8 @@ const BUNDLE_BODY_BYTES_MAX = 8 * 1_024 * 1_024;
 const WAIT_MS_MAX = 30_000;
 /** Maximum entries in a request that waits for proofs. Each adds about 3 KB to the response. */
 const PROVED_COUNT_MAX = 4_096;
-/** The batch sizes between yields to the event loop. A proof takes a quarter of a millisecond. */
-const PROOFS_AT_ONCE = 16;
+/** The batch sizes between yields to the event loop. A proof takes a quarter of a millisecond, unless it follows its neighbour's. */
+const PROOFS_AT_ONCE = 32;
 const LINES_AT_ONCE = 256;
 /** The entries processed between yields. Hashing one, or formatting its receipt, takes about a microsecond. */
 const ENTRIES_AT_ONCE = 2_048;
