@@ -65,6 +65,14 @@ const VERBS: Record<string, (...words: string[]) => Promise<unknown>> = {
       key = base64(`${atob(page.kvs.at(-1).key)}\0`);
     }
   },
+  async pages(prefix) {
+    for (let after = ""; ; ) {
+      const page = await fetch(`${process.env["ADMIN_URL"]}/kv/?prefix=${prefix}&after=${after}`);
+      const last = JSON.parse((await page.text()).trimEnd().split("\n").at(-1)!);
+      if (page.headers.get("x-cairn-more") !== "true") return;
+      after = last.key;
+    }
+  },
   replay: async (prefix, count) => (await watch(prefix, 1))(Number(count)),
   async resume(count) {
     await repeat(Number(count), 16, (at) => put(`/resumed/${at}/key`));

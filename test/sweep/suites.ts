@@ -7,6 +7,7 @@ import { api, command, prepare, type Suite } from "./steps.ts";
 const KEYS = "/registry/pods/";
 const times = (count: string, line: string): string => `for i in $(seq ${count}); do ${line}; done`;
 
+/** The peer must be etcd 3.5 or later. An older one refuses a JSON response above 4 MiB. */
 const store: Suite = {
   name: "store",
   peer: "etcd",
@@ -23,11 +24,7 @@ const store: Suite = {
     api("etcdctl get, last key", `etcdctl get --prefix ${KEYS} --order DESCEND --limit 1`),
     api("range as JSON", `load list ${KEYS} 0 0`),
     api("range in pages", `load list ${KEYS} 500 0`),
-    api(
-      "HTTP API: list",
-      `curl -sf "$ADMIN_URL/kv/?prefix=${KEYS}&limit=$N"`,
-      `load list ${KEYS} 0 0`,
-    ),
+    api("HTTP API: list", `load pages ${KEYS}`, `load list ${KEYS} 0 0`),
     command("kv list", `cairn kv list ${KEYS} --json`, `etcdctl get --prefix ${KEYS} -w json`),
     command(
       "kv list --count",
