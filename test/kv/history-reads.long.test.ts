@@ -12,6 +12,7 @@ import { Watches } from "../../src/engine/kv/watches.ts";
 import { runToCompletion } from "../../src/engine/store/steps.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { Bench, EVERY_KEY, fill, listed, put, remove, span, textOf, txn } from "./etcd/bench.ts";
+import { Node } from "./etcd/node.ts";
 
 onlyComputes();
 
@@ -145,4 +146,20 @@ test("the pages of a list at an old revision search the history once", () => {
     return source.bytes;
   };
   expect(bytesFor(100)).toBe(bytesFor(2_000));
+});
+
+test("a page that names no revision counts its keys again after a write", async () => {
+  const node = new Node();
+  fill(node.bench, 125);
+  const countFrom = async (key: string): Promise<string> =>
+    (await node.call("range", { key: btoa(key), range_end: btoa("l"), limit: 1 }))["count"];
+  expect([await countFrom("k"), await countFrom("k0\0")]).toEqual(["125", "124"]);
+  node.bench.run(put("kz"));
+  expect(await countFrom("k0\0")).toBe("125");
+  // A lane may read a later revision than the one for which the count was looked up.
+  const { source } = node.bench;
+  const known = { revision: source.state.revision - 1, count: 125 };
+  const range = { ...unlimitedRange(EVERY_KEY), limit: 1 };
+  const found = findRange(range, source, new WorkBudget(1e9, 1e9), { known });
+  expect(runToCompletion(found).count).toBe(126);
 });

@@ -156,7 +156,7 @@ test("a page of /kv/ passes over the keys of a removal", async () => {
   );
   expect(JSON.parse(Buffer.concat(parts).toString())).toMatchObject({ key: "z", value: "kept" });
   const counted = await node.store.list(
-    { prefix: NO_BYTES, after: null, limit: 9, isCount: true },
+    { prefix: NO_BYTES, after: null, limit: 9, only: "count" },
     new AbortController(),
   );
   expect(JSON.parse(Buffer.concat(counted.parts).toString())).toEqual({ count: 1, key: "z" });

@@ -192,13 +192,16 @@ describe("with all nodes", () => {
     expect([whole.status, whole.stderr, keysIn(whole.stdout)]).toEqual([0, "", keys]);
   });
 
-  test("a count is one line, and agrees with the list", async () => {
+  test("a list can leave out the values, or be one line with a count", async () => {
     const counted = async (query: string): Promise<unknown[]> => {
-      const page = await ask(1, `?count&${query}`);
+      const page = await ask(1, `?only=count&${query}`);
       return [await page.json(), page.headers.get("x-cairn-more")];
     };
     expect(await counted("prefix=list/")).toEqual([{ count: 25, key: "list/24" }, "false"]);
     expect(await counted("prefix=list/&limit=9")).toEqual([{ count: 9, key: "list/08" }, "true"]);
+    const keys = await (await ask(1, "?only=keys&prefix=list/24")).json();
+    expect(keys).toEqual({ key: "list/24", version: expect.any(Number) });
+    expect((await ask(1, "?only=values")).status).toBe(400);
     expect(await counted("prefix=none/")).toEqual([{ count: 0 }, "false"]);
     expect(await counted("after=%7f")).toEqual([{ count: 128, keyBase64: "/wE=" }, "false"]);
     for (const [limit, count] of [

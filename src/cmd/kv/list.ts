@@ -114,13 +114,14 @@ export async function listKeys(
   if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
   checkOneForm(listing);
   const query = `prefix=${encodeKey(argumentBytes("the prefix", prefix))}${local ? "&consistency=local" : ""}`;
+  const only = listing.count ? "&only=count" : listing["keys-only"] ? "&only=keys" : "";
   let behind = after === undefined ? "" : `&after=${encodeKey(parseEscapedKey(after))}`;
   let headers: Record<string, string> = {};
   let mustPrintVersion = listing["read-version"] === true;
   let count = 0;
   for (;;) {
     const left = limit > LIMIT_MAX ? "" : `&limit=${limit - count}`;
-    const path = `?${query}${listing.count ? "&count" : ""}${behind}${left}`;
+    const path = `?${query}${only}${behind}${left}`;
     const cluster = await resolveCluster(ctx.cluster);
     const { body, hasMore, header } = await requestKv(
       cluster,

@@ -82,8 +82,8 @@ export function tryChargeValues(heads: readonly KeyState[], meter: WorkBudget): 
 }
 
 export type FindOptions = {
-  /** The number of keys in the range. With it, the scan ends once the limit is reached. */
-  readonly knownCount?: number | undefined;
+  /** The number of keys in the range at a revision. A scan at that revision ends once the limit is reached. */
+  readonly known?: { readonly revision: number; readonly count: number } | undefined;
   /** Key ranges that the transaction has already written, in which the read also sees the next revision. */
   readonly applied?: readonly KeySpan[] | undefined;
   /** Collects the matches. If the caller drains it at each pause, the result has only the remainder. */
@@ -97,13 +97,14 @@ export function* findRange(
   request: KvRange,
   source: KvView,
   meter: WorkBudget,
-  { knownCount, applied = [], found = new RangeMatches(request), kept }: FindOptions = {},
+  { known, applied = [], found = new RangeMatches(request), kept }: FindOptions = {},
 ): PausableRead<FoundRange> {
   const { view, state } = source;
   const { revision } = state;
   const at = request.revision === 0 ? revision : request.revision;
   if (at > revision) throw new KvFault("future-revision");
   if (at < state.compacted) throw new KvFault("compacted");
+  const knownCount = known?.revision === at ? known.count : undefined;
   const add = (head: KeyState): void => {
     const needsValue = request.target === "value" && head.value === null && !request.countOnly;
     if (needsValue) meter.spend(0, head.valueBytes);

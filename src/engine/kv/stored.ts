@@ -116,15 +116,15 @@ export const isValueRetained = (
   source.view.get(valueKey(source.state, modRevision, key)) !== null ||
   currentKeyState(source, key)?.modRevision === modRevision;
 
-/** Wraps a view so that rows under `kv/key/` hold their values, as in format 1. */
-export function inlineValueView(view: View): View {
+/** Wraps a view so that rows under `kv/key/` hold their values, as in format 1. With `isKeysOnly`, no value is looked up. */
+export function inlineValueView(view: View, isKeysOnly = false): View {
   const state = kvStateIfAny(view);
   if (state === null || state.headsAfter === null) return view;
   const source = { view, state };
   const plain = (rowKey: Uint8Array, row: ViewValue): ViewValue | null => {
     const key = userKeyOf(rowKey);
     if (isBulkDeleted(source, key, row)) return null;
-    if (!isHead(state, row)) return row;
+    if (!isHead(state, row) || isKeysOnly) return row;
     const value = valueAt(source, key, headRow.decode(row.value).modRevision);
     return { value, version: row.version };
   };

@@ -17,6 +17,9 @@ export function kvLine({ key, version, value }: KvLine): string {
   return `{${fieldOf("key", key)},"version":${version},${what}}\n`;
 }
 
+export const keyLine = ({ key, version }: KvLine): string =>
+  `{${fieldOf("key", key)},"version":${version}}\n`;
+
 function fieldOf(name: "key" | "value", bytes: Uint8Array): string {
   const text = tryFromUtf8(bytes);
   return text === null

@@ -2,6 +2,7 @@
  * Builds a page of `GET /kv/` as JSON lines (docs/http-api.md). Short pages are built on the main
  * thread, and the others on a worker thread.
  */
+import { utf8 } from "../../base/bytes.ts";
 import { scan, scanSpanOf, userKeyOf } from "../../paxos/services/kv.ts";
 import {
   type CollectedRead,
@@ -15,7 +16,7 @@ import type { RequestOf } from "../../wire/messages.ts";
 import { splitIntoParts, type WorkBudget } from "../range.ts";
 import { FORMAT_KEY, kvStateIfAny, rowKeys } from "../schema.ts";
 import { inlineValueView, isBulkDeleted } from "../stored.ts";
-import { jsonLine, textOrBase64 } from "./line.ts";
+import { jsonLine, keyLine, textOrBase64 } from "./line.ts";
 import { encodeKvLines } from "./page-lines.ts";
 
 const SHORT_ROWS = 128;
@@ -25,13 +26,23 @@ const PART_TIMES = 2;
 export const COUNTED_MAX = 250_000;
 
 export type KvListRequest = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit"> & {
-  /** Whether the page is a single line, with the number of its keys and the last of them. */
-  readonly isCount?: boolean;
+  /** Leaves out the values, or gives a single line with the number of the keys and the last of them. */
+  readonly only?: "keys" | "count" | undefined;
 };
 export type ListPage = { readonly readVersion: number; readonly more: boolean };
 
 const countLine = (count: number, last: Uint8Array | undefined): Uint8Array =>
   jsonLine({ count, ...(last && textOrBase64("key", last)) });
+
+type Page = ReturnType<typeof scan>;
+
+const rowsOf = (request: KvListRequest, view: View, version: number, bytesMax?: number): Page =>
+  scan(request, inlineValueView(view, request.only !== undefined), version, bytesMax);
+
+function linesOf({ only }: KvListRequest, rows: Page["rows"]): Uint8Array {
+  if (only === "count") return countLine(rows.length, rows.at(-1)?.key);
+  return only === "keys" ? utf8(rows.map(keyLine).join("")) : encodeKvLines(rows);
+}
 
 /** Counts a page's keys, and reads no separately stored value. It pauses after every `SHORT_ROWS` rows. */
 function* countPage(request: KvListRequest, view: View, version: number): ReadSteps<ListPage> {
@@ -62,11 +73,10 @@ export function readShortList(
   // The previous page was full, so this page probably is too.
   if (request.after !== null && request.limit > SHORT_ROWS) return null;
   const limit = Math.min(request.limit, SHORT_ROWS);
-  const { rows, more } = scan({ ...request, limit }, inlineValueView(view), version, meter.bytes);
+  const { rows, more } = rowsOf({ ...request, limit }, view, version, meter.bytes);
   for (const { key, value } of rows) meter.spend(1, key.length + value.length);
   if (meter.isSpent || (more && rows.length < request.limit)) return null;
-  const lines = request.isCount ? countLine(rows.length, rows.at(-1)?.key) : encodeKvLines(rows);
-  return { parts: [lines], result: { readVersion: version, more } };
+  return { parts: [linesOf(request, rows)], result: { readVersion: version, more } };
 }
 
 export const largeListRead: LargeRead<KvListRequest, ListPage> = {
@@ -76,14 +86,14 @@ export const largeListRead: LargeRead<KvListRequest, ListPage> = {
       rowsUnder,
     ),
   *run({ view, version }, request) {
-    if (request.isCount) return yield* countPage(request, view, version);
-    const { rows, more } = scan(request, inlineValueView(view), version);
+    if (request.only === "count") return yield* countPage(request, view, version);
+    const { rows, more } = rowsOf(request, view, version);
     for (const part of splitIntoParts(
       rows,
       ({ key, value }) => key.length + value.length,
       PART_TIMES,
     ))
-      yield encodeKvLines(part);
+      yield linesOf(request, part);
     return { readVersion: version, more };
   },
 };

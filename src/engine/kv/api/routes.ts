@@ -177,12 +177,15 @@ async function scan(
   { revisions }: KvRouteContext,
 ): Promise<HttpAnswer> {
   const after = keyIn(request.target, "after");
-  const isCount = query.has("count");
-  const limit = countOf(query.get("limit"), "limit") ?? (isCount ? COUNTED_MAX : KV_ROWS_MAX);
+  const only = query.get("only") ?? undefined;
+  if (only !== undefined && only !== "keys" && only !== "count")
+    throw new EngineError("USAGE", `only=${JSON.stringify(only)}: expected keys or count`);
+  const limit =
+    countOf(query.get("limit"), "limit") ?? (only === "count" ? COUNTED_MAX : KV_ROWS_MAX);
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
   const prefix = keyIn(request.target, "prefix") ?? NO_KEY;
   expectKind(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
-  const { parts, result } = await revisions().list({ prefix, after, limit, isCount }, request);
+  const { parts, result } = await revisions().list({ prefix, after, limit, only }, request);
   const { readVersion, more } = result;
   const headers = {
     ...NO_STORE,
@@ -206,7 +209,7 @@ async function watch(
     access,
   }: { readonly ask: CallReplica; readonly store: AppliedStore; readonly access: KvRouteContext },
 ): Promise<HttpAnswer> {
-  for (const other of ["after", "limit", "count"])
+  for (const other of ["after", "limit", "only"])
     if (query.has(other))
       throw new EngineError("USAGE", `watch and ${other} are mutually exclusive`);
   const wanted = {

@@ -26,7 +26,7 @@ export const hashKvRead: LargeRead<{ readonly revision: number }, Hashed | KvFau
   spansOf: ({ revision }) =>
     largeRangeRead.spansOf?.({
       range: rangeAt(revision),
-      knownCount: undefined,
+      known: undefined,
       encoding: "protobuf",
       header: {},
     }) ?? [],

@@ -61,8 +61,8 @@ import {
 /** The number of rows that a worker thread scans in one step. */
 const STEP_ROWS = 1_024;
 const STEP_BYTES = 4 * 1_024 * 1_024;
-/** The number of response parts whose values are read from the store in one batch. */
-const PARTS_PER_GROUP = 4;
+/** The memory for the keys whose values are read in one batch. The more it holds, the fewer pages are read twice. */
+const GROUP_BYTES = 4 * 1_024 * 1_024;
 /** The memory limit for caching items between the sizing pass and the encoding pass. The rest are read again. */
 const KEPT_BYTES_MAX = 16 * 1_024 * 1_024;
 const ITEM_BYTES = 160;
@@ -196,8 +196,10 @@ function keysOf(
     sizeOf: keyValueBytes,
     heldBytesOf: memoryBytesOf,
     *encode(heads) {
-      for (const group of splitIntoParts(heads, keyStateBytes, PARTS_PER_GROUP)) {
-        const kvs = yield* keyValuesOf(source, group);
+      for (let from = 0, to = 0; from < heads.length; from = to) {
+        for (let bytes = 0; to < heads.length && bytes < GROUP_BYTES; to++)
+          bytes += ITEM_BYTES + keyStateBytes(heads[to] as KeyState);
+        const kvs = yield* keyValuesOf(source, heads.slice(from, to));
         for (const part of splitIntoParts(kvs, ({ key, value }) => key.length + value.length))
           yield method.encodeItems(list, part, encoding);
       }
@@ -275,7 +277,7 @@ const HISTORY_ROWS = [rowKeys.events, rowKeys.gones, rowKeys.olds].map(rowsUnder
 
 type RangeAsk = EncodingRequest & {
   readonly range: KvRange;
-  readonly knownCount: number | undefined;
+  readonly known: FindOptions["known"];
   readonly bytesMax?: number | undefined;
 };
 
@@ -286,11 +288,12 @@ export const largeRangeRead = answer(
     ...VALUE_ROWS,
     ...(range.revision === 0 ? [] : HISTORY_ROWS),
   ],
-  function* (answering, { range, knownCount, bytesMax = Infinity, header, encoding }) {
+  function* (answering, { range, known, bytesMax = Infinity, header, encoding }) {
     const { memory } = answering;
     if (!memory.has(KEPT_CHANGES)) memory.set(KEPT_CHANGES, new Set());
-    const kept = range.limit > 0 ? (memory.get(KEPT_CHANGES) as Set<KeptChanges>) : undefined;
-    const lister = keysOf(answering, range, { knownCount, kept }, ETCD_METHODS.range, "kvs");
+    // A range without a limit has no next page, but may be scanned twice.
+    const kept = (range.limit > 0 ? memory.get(KEPT_CHANGES) : new Set()) as Set<KeptChanges>;
+    const lister = keysOf(answering, range, { known, kept }, ETCD_METHODS.range, "kvs");
     const { runs, result } = yield* measure(answering, lister);
     if ((runs[0]?.[0]?.length ?? 0) > bytesMax) throw new KvFault("too-large");
     const { revision, more, count } = result;

@@ -81,10 +81,13 @@ export class EtcdReads {
   /** Serves a range request, and stops if the client disconnects. Throws a KvFault. */
   async range(range: KvRange, reader: ReadClient): Promise<object> {
     const { store } = this;
-    const knownCount = range.revision === 0 ? undefined : this.restCounts.get(pageName(range));
+    const revision = range.revision || (store.state()?.revision ?? 0);
+    const count =
+      range.end.length === 0 ? undefined : this.restCounts.get(pageName({ ...range, revision }));
+    const known = count === undefined ? undefined : { revision, count };
     const short = await store.tryShortRead((meter) =>
       store.atNewest((source) => {
-        const step = findRange(range, source, meter, { knownCount }).next();
+        const step = findRange(range, source, meter, { known }).next();
         if (step.done !== true || !tryChargeValues(step.value.heads, meter)) return null;
         return withValues(source, step.value);
       }),
@@ -92,7 +95,7 @@ export class EtcdReads {
     if (short === null)
       return this.long(
         largeRangeRead,
-        { range, knownCount, bytesMax: reader.client.rangeBytesMax },
+        { range, known, bytesMax: reader.client.rangeBytesMax },
         reader,
         (page) => this.cacheRestCount(range, page),
       );
