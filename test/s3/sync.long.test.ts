@@ -1,6 +1,7 @@
 /** `cairn s3 sync`, `mv` and the reading of places, on the compiled binary. */
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statfsSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { refusal, SmallStore } from "../client/small-store.ts";
 import { liveCluster } from "../cluster/cluster.ts";
@@ -177,6 +178,24 @@ test("an object of several parts is compared by content, in both directions", as
   expect(await ok("cairn s3 sync s3://parts big")).toContain("1 unchanged");
 });
 
+const IS_ON_EXT4 = statfsSync(tmpdir()).type === 0xef53;
+
+test.skipIf(!IS_ON_EXT4)("an upload's ETag is remembered, and hides no edit", async () => {
+  const folder = writeTree(inWork("known"), {});
+  writeFileSync(join(folder, "parts"), Buffer.alloc(17 * MIB, "x"));
+  writeFileSync(join(folder, "whole"), Buffer.alloc(MIB, "x"));
+  const sync = "cairn s3 sync known s3://remembered";
+  const records = 'cat "$XDG_STATE_HOME"/cairn/etags/* | od -An -tx8 | sort';
+  await ok('rm -rf "$XDG_STATE_HOME/cairn/etags"; cairn s3 mb remembered');
+  await ok(`touch -d 2020-01-01 known/*; sleep 2.1; ${sync}`);
+  const uploaded = await ok(records);
+  expect(uploaded.trim().split("\n")).toHaveLength(2);
+  expect(await ok(sync)).toContain("2 unchanged");
+  expect(await ok(records)).toBe(uploaded);
+  await ok("printf y | dd of=known/parts conv=notrunc; touch -d 2020-01-01 known/parts");
+  expect(await ok(sync)).toContain("1 file copied");
+});
+
 test("a copy that encrypts keeps the ETag and the checksum of the upload, and so is made once", async () => {
   writeFileSync(inWork("video"), Buffer.alloc(17 * MIB, "frame"));
   await ok("cairn s3 mb videos; cairn s3 cp video s3://videos/plain/");
@@ -186,8 +205,8 @@ test("a copy that encrypts keeps the ETag and the checksum of the upload, and so
   const head = JSON.parse(await ok("cairn s3 head videos/safe/video --json"));
   expect(head["x-amz-server-side-encryption"]).toBe("AES256");
   const plain = JSON.parse(await ok("cairn s3 head videos/plain/video --json"));
-  expect(plain["x-amz-checksum-crc64nvme"]).toHaveLength(12);
-  expect(head["x-amz-checksum-crc64nvme"]).toBe(plain["x-amz-checksum-crc64nvme"]);
+  expect(plain["x-amz-checksum-crc32"]).toHaveLength(8);
+  expect(head["x-amz-checksum-crc32"]).toBe(plain["x-amz-checksum-crc32"]);
   await ok("cairn s3 cat videos/safe/video | cmp - video");
 });
 

@@ -3,10 +3,12 @@
  */
 
 import { statSync } from "node:fs";
+import { resolve } from "node:path";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { BucketSide } from "../../engine/client/copier/bucket.ts";
 import type { CopyPlan } from "../../engine/client/copier/copier.ts";
 import { DirectorySide } from "../../engine/client/copier/directory.ts";
+import { KnownEtags } from "../../engine/client/copier/known-etags.ts";
 import type { Content, Side, Written } from "../../engine/client/copier/side.ts";
 import { SourceDisks } from "../../engine/client/copier/source-disks.ts";
 import { localError, statOrNull } from "../../engine/client/copier/walk.ts";
@@ -140,13 +142,14 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   const clientOf = await clientsOf(ctx, request);
   if (isBucket(to)) await mustExist(ctx, clientOf(to), to.bucket);
   const { display, plan, reading, writing } = settingsOf(ctx, verb);
+  const known = plan.keeps === "same-content" ? knownEtagsOf(ctx, request) : undefined;
   const sideOf = (place: Place, options: typeof reading | typeof writing): Side =>
     isBucket(place)
       ? new BucketSide(clientOf(place), folderOf(place), {
           mayBeMissing: plan.allowsEmptySource,
           ...options,
         })
-      : new DirectorySide(place.path, options);
+      : new DirectorySide(place.path, { ...options, known });
   const given = filterIn(ctx, [from, to]);
   // The source folder's own marker has no key at the root of a bucket.
   const hasRootMarker = !isBucket(to) || to.key !== "";
@@ -178,7 +181,15 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
       allowsEmptySource: plan.allowsEmptySource || watched !== null,
     },
     { display, hasSummary: true, advice },
-    (copier) => copier.copyTree(),
+    async (copier) => {
+      let hasSeenAll = false;
+      try {
+        await copier.copyTree();
+        hasSeenAll = copier.tally.failed === 0;
+      } finally {
+        if (ctx.options["dry-run"] !== true) await known?.save({ hasSeenAll });
+      }
+    },
   ).catch((error: unknown) => {
     if (!(error instanceof EngineError)) throw error;
     const option = OPTION_OF_REFUSAL[error.code];
@@ -190,6 +201,12 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
     const hint = `${cause}; if those files are meant to go, run \`${line}\``;
     throw new EngineError(error.code, error.message, { hint });
   });
+}
+
+function knownEtagsOf(ctx: AnyContext, { from, to }: Places): KnownEtags | undefined {
+  const [local, remote] = isBucket(from) ? [to, from] : [from, to];
+  if (isBucket(local)) return undefined;
+  return new KnownEtags(`${resolve(local.path)} ${jobOf(ctx, remote)}`, stateFolder());
 }
 
 /** The places of a line with --watch or --unit, or null for any other. */

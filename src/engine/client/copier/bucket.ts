@@ -21,6 +21,11 @@ import { type ByteRange, evenSizes, partSizesOf, rangesOf, SourceObject } from "
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
 const PARALLEL_PART_COUNT = 4;
+/**
+ * Without these headers, an upload in parts gets a CRC64, which costs the node and each download many
+ * times as much. Other stores would then demand a checksum with each part.
+ */
+const WHOLE_CRC32 = { "x-amz-checksum-algorithm": "CRC32", "x-amz-checksum-type": "FULL_OBJECT" };
 const UNKNOWN_TYPE = "application/octet-stream";
 
 /** `prefix` is empty or ends in a slash. */
@@ -107,7 +112,8 @@ export class BucketSide implements Side {
     const { path, conditions, retry } = target;
     const [type = UNKNOWN_TYPE] = this.options.guessesType ? Bun.file(path).type.split(";") : [];
     const headers = { ...(type !== UNKNOWN_TYPE && { "content-type": type }), ...target.headers };
-    const upload = { ...target, headers };
+    const checksum = client instanceof OtherStore ? {} : WHOLE_CRC32;
+    const upload = { ...target, headers: { ...checksum, ...headers } };
     const { size: fileBytes, range } = content;
     if (range !== undefined && fileBytes !== null && fileBytes > PART_BYTES_MIN)
       return { size: fileBytes, etag: await this.writeFile(upload, fileBytes, range, onBytes) };

@@ -236,8 +236,8 @@ export class Copier {
     if (keeps === "all") return true;
     if (entry.size !== existing.size) return false;
     if (keeps === "same-size") return true;
-    const etag = await source.etagOf(entry, () => target.partSizesOf(existing));
-    return etag === (await target.etagOf(existing, () => source.partSizesOf(entry)));
+    const etag = await source.etagOf(entry, () => target.partSizesOf(existing), existing.stamp);
+    return etag === (await target.etagOf(existing, () => source.partSizesOf(entry), etag));
   }
 
   /** Copies the data. `size` is null if no listing gave it. */
@@ -260,7 +260,9 @@ export class Copier {
       }
       content = await source.open(from);
       if (size === null) tally.foundBytes += content.size ?? 0;
-      return { ...(await target.write(to, content, onBytes)), stamp: content.stamp };
+      const written = await target.write(to, content, onBytes);
+      if (written.etag !== undefined) content.noteEtag?.(written.etag);
+      return { ...written, stamp: content.stamp };
     } catch (error) {
       tally.doneBytes -= sentBytes;
       throw error;

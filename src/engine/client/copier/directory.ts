@@ -11,6 +11,7 @@ import { invariant } from "../../base/invariant.ts";
 import { syncFolder } from "../../store/os/file-system.ts";
 import { md5Of, multipartEtagOf } from "./digests.ts";
 import type { NameFilter } from "./filter.ts";
+import type { KnownEtags } from "./known-etags.ts";
 import type { Content, Entry, Gap, PartSizes, Removal, Side, Written } from "./side.ts";
 import { rangesOf } from "./source-object.ts";
 import { localError, newDraftName, stampOf, statOrNull, type WalkOptions, walk } from "./walk.ts";
@@ -27,6 +28,7 @@ export type DirectoryOptions = WalkOptions & {
   readonly ifAbsent?: boolean;
   /** A write is on the disk when it returns, so its source may be deleted. */
   readonly isDurable?: boolean;
+  readonly known?: KnownEtags | undefined;
 };
 
 export class DirectorySide implements Side {
@@ -69,12 +71,13 @@ export class DirectorySide implements Side {
       if (!found.isFile() || (found.size === 0 && this.root === ""))
         return { ...this.streamed(path, fs.createReadStream(path)), stamp: stampOf(found) };
       const fd = fs.openSync(path, "r");
-      const { signal } = this.options;
+      const { signal, known } = this.options;
       return {
         size: found.size,
         stamp: stampOf(found),
         pieces: unchangedPiecesOf(path, fd, found, 0, found.size),
         range: (from, to) => inTurns(unchangedPiecesOf(path, fd, found, from, to), signal),
+        noteEtag: await known?.beforeReading(fd, found.size),
         close: () => fs.closeSync(fd),
       };
     } catch (cause) {
@@ -174,17 +177,21 @@ export class DirectorySide implements Side {
     });
   }
 
-  async etagOf({ name, size }: Entry, partSizes: PartSizes): Promise<string> {
+  async etagOf({ name, size }: Entry, partSizes: PartSizes, likely: string): Promise<string> {
     const path = this.placeOf(name);
+    const { known, signal } = this.options;
+    if (known?.has(path, likely)) return likely;
     const sizes = await partSizes();
     let fd = -1;
     try {
       fd = fs.openSync(path, "r");
+      const noteEtag = await known?.beforeReading(fd, size);
       const digests: string[] = [];
       for (const { from, to } of rangesOf(sizes ?? [size]))
-        digests.push(await md5Of(inTurns(piecesOf(path, fd, from, to), this.options.signal)));
-      if (sizes === null) return `"${digests[0]}"`;
-      return multipartEtagOf(digests);
+        digests.push(await md5Of(inTurns(piecesOf(path, fd, from, to), signal)));
+      const etag = sizes === null ? `"${digests[0]}"` : multipartEtagOf(digests);
+      noteEtag?.(etag);
+      return etag;
     } catch (cause) {
       throw localError(path, cause);
     } finally {

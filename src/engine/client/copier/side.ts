@@ -28,6 +28,8 @@ export type Content = {
   readonly pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
   /** Reads the bytes `[from, to)`, as often as asked. Only a file can. */
   readonly range?: (from: number, to: number) => AsyncIterable<Uint8Array>;
+  /** Takes the ETag that a store has given to exactly this content. */
+  readonly noteEtag?: ((etag: string) => void) | undefined;
   close(): void;
 };
 
@@ -54,8 +56,11 @@ export type Side = {
   ): Promise<Written & Pick<Entry, "stamp">> | null;
   /** Deletes each entry, unless its stamp has changed. */
   remove(entries: readonly Pick<Entry, "name" | "stamp">[]): Promise<Removal[]>;
-  /** The entry's ETag. A side that must compute it divides the data as `partSizes` says. */
-  etagOf(entry: Entry, partSizes: PartSizes): Promise<string>;
+  /**
+   * The entry's ETag. A side that must compute it divides the data as `partSizes` says, unless it
+   * remembers that the entry has the `likely` one.
+   */
+  etagOf(entry: Entry, partSizes: PartSizes, likely: string): Promise<string>;
   /** The sizes of the parts in which the entry was uploaded, or null if it was sent whole. */
   partSizesOf(entry: Entry): ReturnType<PartSizes>;
 };
