@@ -12,6 +12,8 @@ import { bodyOf, SpeedBucket, startServer, THIS_BUILD } from "./speed-servers.ts
 const MIB = 2 ** 20;
 const VOLUME_SIZE = "512M";
 const KV_PAUSE_MS = 5;
+/** One wave of large requests outlasts a short load, and would time only how they begin and end together. */
+const CALLS_EACH_MIN = 3;
 const LOADS = [
   { name: "4 KiB", bytes: 4_096, clients: 16 },
   { name: "1 MiB", bytes: MIB, clients: 16 },
@@ -62,7 +64,7 @@ async function repeatFor(
 ) {
   const [startMs, waits] = [performance.now(), [] as number[]];
   const client = async (): Promise<void> => {
-    while (performance.now() - startMs < loadMs) {
+    for (let calls = 0; calls < CALLS_EACH_MIN || performance.now() - startMs < loadMs; calls++) {
       const sinceMs = performance.now();
       await work();
       waits.push(performance.now() - sinceMs);

@@ -1,5 +1,6 @@
 /** Fresh clusters of the S3 products that benchmarks load, and a client that asks all their nodes in turn. */
 import { join } from "node:path";
+import { crc32 } from "node:zlib";
 import { type S3Access, S3Client } from "../../src/engine/client/s3.ts";
 import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -13,6 +14,8 @@ const TRIES_MAX = 50;
 const RETRY_MS = 100;
 /** Garage stores equal blocks of this size only once. */
 const DISTINCT_BYTES = 2 ** 20;
+/** A larger answer is checked as it arrives. Allocating a buffer for it would cost more than serving it. */
+const BUFFERED_BYTES_MAX = 2 ** 20;
 
 export type Server = AsyncDisposable & {
   readonly accesses: readonly S3Access[];
@@ -98,24 +101,23 @@ async function startGarageServer(nodeCount: number): Promise<Server> {
 }
 
 /** A new MinIO cluster asks for some writes to be repeated. Their time counts. */
-export async function bodyOf(
-  url: string,
-  init: RequestInit,
-  tries = TRIES_MAX,
-): Promise<Uint8Array> {
+async function answerOf(url: string, init: RequestInit, tries = TRIES_MAX): Promise<Response> {
   const answer = await fetch(url, init);
-  if (answer.ok) return answer.bytes();
+  if (answer.ok) return answer;
   const text = await answer.text();
   if (tries === 1 || !text.includes("SlowDownWrite"))
     throw new Error(`${init.method} ${url}: ${answer.status} ${text}`);
   await Bun.sleep(RETRY_MS);
-  return bodyOf(url, init, tries - 1);
+  return answerOf(url, init, tries - 1);
 }
+
+export const bodyOf = async (url: string, init: RequestInit): Promise<Uint8Array> =>
+  (await answerOf(url, init)).bytes();
 
 /** A bucket of a server. No two of its objects share a block, so that no product can store less than it is sent. */
 export class SpeedBucket {
   private readonly gateways: readonly (readonly [string, S3Client])[];
-  private readonly sums = new Map<string, bigint>();
+  private readonly sums = new Map<string, number>();
   /** The bodies that no PUT is sending, by their size. */
   private readonly spare = new Map<number, Uint8Array[]>();
   private turn = 0;
@@ -128,7 +130,7 @@ export class SpeedBucket {
   static async create(server: Server): Promise<SpeedBucket> {
     const bucket = new SpeedBucket(server);
     const failureOf = (path: string): Promise<string | null> =>
-      bucket.send("PUT", path).then(() => null, String);
+      bodyOf(...bucket.signed("PUT", path)).then(() => null, String);
     await eventually(
       () => failureOf(""),
       (failure) => failure === null,
@@ -146,24 +148,27 @@ export class SpeedBucket {
     for (let at = 0; at < bytes; at += DISTINCT_BYTES)
       crypto.getRandomValues(body.subarray(at, at + 16));
     const path = `/${bytes}/${number}`;
-    this.sums.set(path, Bun.hash.xxHash3(body));
-    await this.send("PUT", path, { body, payloadHash: Bun.SHA256.hash(body, "hex") });
+    this.sums.set(path, crc32(body));
+    await bodyOf(...this.signed("PUT", path, { body, payloadHash: Bun.SHA256.hash(body, "hex") }));
     spare.push(body);
   }
 
   async get(bytes: number, number: number): Promise<void> {
     const path = `/${bytes}/${number}`;
-    if (Bun.hash.xxHash3(await this.send("GET", path)) !== this.sums.get(path))
-      throw new Error("an object came back with other bytes");
+    const answer = await answerOf(...this.signed("GET", path));
+    let sum = 0;
+    for await (const piece of bytes > BUFFERED_BYTES_MAX ? answer.body! : [await answer.bytes()])
+      sum = crc32(piece, sum);
+    if (sum !== this.sums.get(path)) throw new Error("an object came back with other bytes");
   }
 
-  private send(
+  private signed(
     method: string,
     path: string,
     more: { body?: Uint8Array; payloadHash?: string } = {},
-  ): Promise<Uint8Array> {
+  ): [string, RequestInit] {
     const [url, client] = this.gateways[this.turn++ % this.gateways.length]!;
     const { target, headers } = client.sign({ method, path: `speed${path}`, ...more });
-    return bodyOf(url + target, { method, headers, body: more.body ?? null });
+    return [url + target, { method, headers, body: more.body ?? null }];
   }
 }
