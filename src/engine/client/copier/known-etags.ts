@@ -44,7 +44,7 @@ export class KnownEtags {
 
   /** Each `job` has a record of its own. It stands for the copy's places and patterns. */
   constructor(job: string, stateFolder: string, machine = THIS_MACHINE, limits = LIMITS) {
-    this.file = join(stateFolder, "etags", Bun.hash(job).toString(16));
+    this.file = join(stateFolder, "etags", Bun.MD5.hash(job, "hex"));
     this.machine = machine;
     this.limits = limits;
     try {
