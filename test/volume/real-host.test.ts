@@ -60,6 +60,12 @@ test.skipIf(process.platform !== "linux")(
   },
 );
 
+test("an uncached write that the disk finds misaligned goes through the cache", async () => {
+  using plain = filesThatGet("ENOTSUP");
+  expect(await toPromise(plain.files.writeUncached("v/f", 3, new Uint8Array(5)))).toBe(true);
+  expect(plain.files.size("v/f")).toBe(8);
+});
+
 test("a file system without fallocate gets zeros, and says once that it frees nothing", async () => {
   using plain = filesThatGet("ENOTSUP");
   const { files } = plain;

@@ -35,7 +35,7 @@ export const volumeSyncMutants: readonly Mutant[] = [
   },
   {
     name: "host.refused-direct-write-fails",
-    test: ["host/real", "uncached writes and reads agree"],
+    test: ["volume/real-host", "finds misaligned"],
     edits: [["if («isRefusal(cause)») return await", "false"]],
   },
   bug("zeros-race-with-records", POWER_CUT, ["journal", "if («!writes.isEmpty») return;", "false"]),
