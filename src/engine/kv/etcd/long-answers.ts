@@ -61,8 +61,8 @@ import {
 /** The number of rows that a worker thread scans in one step. */
 const STEP_ROWS = 1_024;
 const STEP_BYTES = 4 * 1_024 * 1_024;
-/** The memory for the keys whose values are read in one batch. The more it holds, the fewer pages are read twice. */
-const GROUP_BYTES = 4 * 1_024 * 1_024;
+/** The number of response parts whose values are read from the store in one batch. */
+const PARTS_PER_GROUP = 4;
 /** The memory limit for caching items between the sizing pass and the encoding pass. The rest are read again. */
 const KEPT_BYTES_MAX = 16 * 1_024 * 1_024;
 const ITEM_BYTES = 160;
@@ -196,10 +196,8 @@ function keysOf(
     sizeOf: keyValueBytes,
     heldBytesOf: memoryBytesOf,
     *encode(heads) {
-      for (let from = 0, to = 0; from < heads.length; from = to) {
-        for (let bytes = 0; to < heads.length && bytes < GROUP_BYTES; to++)
-          bytes += ITEM_BYTES + keyStateBytes(heads[to] as KeyState);
-        const kvs = yield* keyValuesOf(source, heads.slice(from, to));
+      for (const group of splitIntoParts(heads, keyStateBytes, PARTS_PER_GROUP)) {
+        const kvs = yield* keyValuesOf(source, group);
         for (const part of splitIntoParts(kvs, ({ key, value }) => key.length + value.length))
           yield method.encodeItems(list, part, encoding);
       }
