@@ -136,10 +136,11 @@ test("a mirror leaves a disk that is being emptied while it is written, and is t
   // The copy must outlast the resend of a write that met the closed mirror, or nothing changes meanwhile.
   two.transferMs = [20, 30];
   use([one, two], one);
+  // These writes outpace the copy, so it takes all of its rounds.
   let count = 0;
-  for (; one.list("").length > 0 && count < 1_000; count++)
+  for (; one.list("").length > 0 && count < 3_000; count++)
     write((37 * count) % 1_000, 1 + (count % 12), count % 250);
-  expect(count).toBeWithin(20, 1_000);
+  expect(count).toBeWithin(20, 3_000);
   two.transferMs = [0, 1];
   world.startNode(b);
   expectWholeOn(two);
