@@ -19,6 +19,7 @@ const CPU_MS_MIN = 20;
 /** What a server does this soon after its answer belongs to the job. */
 const AFTERMATH_MS = 150;
 const STEP_MS_MAX = 300_000;
+const LOAD = join(import.meta.dir, "child-load.ts");
 
 type Cost = { readonly cpuMs: number; readonly peakMib: number; readonly wireBytes: number };
 type Costs = Map<Step, Cost>;
@@ -42,7 +43,7 @@ async function costOf(
   const serverMs = (): number => side.pids.reduce((sum, pid) => sum + cpuMsOf(pid), 0);
   for (const pid of side.pids) writeFileSync(`/proc/${pid}/clear_refs`, "5");
   const [msBefore, bytesBefore] = [serverMs(), wireBytes()];
-  const load = `load() { '${process.execPath}' '${import.meta.dir}/child-load.ts' "$@"; }`;
+  const load = `load() { '${process.execPath}' '${LOAD}' "$@"; }`;
   const child = Bun.spawn(["bash", "-eo", "pipefail", "-c", `${side.setting}\n${load}\n${line}`], {
     cwd: folder,
     env: {

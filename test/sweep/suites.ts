@@ -64,8 +64,11 @@ const store: Suite = {
       `etcdctl del --prefix ${KEYS}`,
     ),
     command("kv import", "cairn kv import keys.jsonl", `load fill ${KEYS} $N`),
-    api("etcdctl compact", "etcdctl compact --physical $(load fill /last/ 1)"),
-    api("etcdctl defrag", "etcdctl defrag"),
+    // These are one job, since Cairn erases during the second what etcd erases during the first.
+    api(
+      "etcdctl compact and defrag",
+      "etcdctl compact --physical $(load fill /last/ 1); etcdctl defrag",
+    ),
     command("debug store check", "cairn debug store check a"),
     command(
       "ten times kv put",
