@@ -210,6 +210,19 @@ test("a copy that encrypts keeps the ETag and the checksum of the upload, and so
   await ok("cairn s3 cat videos/safe/video | cmp - video");
 });
 
+test("an upload in parts announces no checksum to an address that may be another store", async () => {
+  await using other = await SmallStore.start();
+  // MinIO refuses each part that lacks the announced checksum.
+  other.intercept = ({ headers }, serve) =>
+    "x-amz-checksum-algorithm" in headers ? refusal(400, "InvalidArgument") : serve();
+  const data = Buffer.alloc(17 * MIB, "part");
+  writeFileSync(inWork("parted"), data);
+  await ok(
+    `CAIRN_S3_KEY=ACCESSKEY:secret cairn s3 cp parted s3://docs/ --endpoint ${other.client().url}`,
+  );
+  expect(other.md5Of("parted")).toBe(Bun.MD5.hash(data, "hex"));
+});
+
 test("a move into another store is refused only if that is this one", async () => {
   const { accessKey, secretKey } = live.ready.s3;
   const key = `AWS_ACCESS_KEY_ID=${accessKey} AWS_SECRET_ACCESS_KEY=${secretKey}`;

@@ -66,6 +66,7 @@ async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): P
         ...access,
         url: isPartial ? await reachableBaseUrl(each, reported, "s3", url) : url,
         trust: each.trust,
+        isCairn: true,
         innerUrl: url,
         usableUrl: async () =>
           isPartial ? findDirectUrl(each, reported.fingerprint, url) : advertisedUrlOf(each, url),

@@ -44,6 +44,8 @@ export type S3Access = S3Credentials & {
   readonly region: string;
   /** The trust of the cluster that the command uses, if it has one. */
   readonly trust?: Trust | undefined;
+  /** A cluster has given this address. One from the user may lead to any store. */
+  readonly isCairn?: boolean;
 };
 
 /** A streamed request body, sent as an unsigned payload. If `parts` throws, the request fails. */
@@ -102,6 +104,11 @@ export class S3Client {
     this.access = access;
     this.idleMs = idleMs;
     this.moveTo(access);
+  }
+
+  /** Whether the store is known to be Cairn. */
+  get isCairn(): boolean {
+    return this.access.isCairn === true;
   }
 
   protected moveTo(access: S3Access): void {

@@ -112,7 +112,7 @@ export class BucketSide implements Side {
     const { path, conditions, retry } = target;
     const [type = UNKNOWN_TYPE] = this.options.guessesType ? Bun.file(path).type.split(";") : [];
     const headers = { ...(type !== UNKNOWN_TYPE && { "content-type": type }), ...target.headers };
-    const checksum = client instanceof OtherStore ? {} : WHOLE_CRC32;
+    const checksum = client.isCairn ? WHOLE_CRC32 : {};
     const upload = { ...target, headers: { ...checksum, ...headers } };
     const { size: fileBytes, range } = content;
     if (range !== undefined && fileBytes !== null && fileBytes > PART_BYTES_MIN)
