@@ -104,7 +104,25 @@ test.each(Object.entries({ fat: 0x4d44, fuse: 0x6573_5546, nfs: 0x6969, tmpfs: 0
   },
 );
 
-test("a file whose mapped pages may be dirty is not remembered", async () => {
+test("a file that is open for writing is not remembered, since a write may be under way", async () => {
+  const { dir, sync } = benchOf();
+  {
+    await using _ = await fs.promises.open(join(dir, "a"), "r+");
+    await sync();
+  }
+  expect(await sync()).toEqual({ read: 1, copied: 0 });
+  expect(await sync()).toEqual({ read: 0, copied: 0 });
+});
+
+test("a file that is being read does not hold up a writer", async () => {
+  const { dir, open } = benchOf();
+  await using file = await fs.promises.open(join(dir, "a"));
+  expect(await open().beforeReading(file.fd, SIZE)).toBeFunction();
+  const flags = fs.constants.O_WRONLY | fs.constants.O_NONBLOCK;
+  expect(() => fs.closeSync(fs.openSync(join(dir, "a"), flags))).not.toThrow();
+});
+
+test("a file whose content may not be on the disk is not remembered", async () => {
   const { machine, sync } = benchOf();
   machine.flush = () => Promise.reject(new Error("EIO"));
   await sync();

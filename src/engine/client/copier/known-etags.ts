@@ -7,6 +7,7 @@ import * as fs from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { replaceFile } from "../../os/replace-file.ts";
+import { mayHaveWriter } from "../../store/os/file-system.ts";
 import { statOrNull } from "./walk.ts";
 
 /** Reading a smaller file costs about as much as remembering it. */
@@ -79,7 +80,9 @@ export class KnownEtags {
       const found = fs.fstatSync(fd);
       if (found.size !== size || found.ctimeMs > settledMs) return undefined;
       if (!Object.values(TRUSTED_TYPES).includes(fileSystemOf(fd))) return undefined;
-      // A write through a mapping moves the ctime only if its page is clean.
+      // A write moves the ctime when it begins, and may go on for long. So may writes through a mapping.
+      if (mayHaveWriter(fd)) return undefined;
+      // After a power cut, the file could otherwise have this ctime and its earlier content.
       await flush(fd);
       return (etag) => this.keep(hashOf(found, etag));
     } catch {

@@ -48,6 +48,7 @@ const loadCalls = () =>
   fromLibc({
     fallocate: { args: [FFIType.i32, FFIType.i32, FFIType.i64, FFIType.i64], returns: FFIType.i32 },
     lseek: { args: [FFIType.i32, FFIType.i64, FFIType.i32], returns: FFIType.i64 },
+    fcntl: { args: [FFIType.i32, FFIType.i32, FFIType.i64], returns: FFIType.i32 },
     __errno_location: { args: [], returns: FFIType.ptr },
   });
 let libc: ReturnType<typeof loadCalls> | undefined;
@@ -90,6 +91,21 @@ export function beginWriteback(fd: number): null {
   if (writeback === undefined) writeback = loadWriteback();
   writeback?.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
   return null;
+}
+
+const [F_SETSIG, F_SETLEASE, F_RDLCK, F_UNLCK] = [10, 1_024, 0, 2];
+
+/**
+ * Whether any process has the file open or mapped for writing, in which case Linux refuses a read lease.
+ * It is also true if the system cannot tell, as for another user's file. `fd` must be read-only.
+ */
+export function mayHaveWriter(fd: number): boolean {
+  if (libc === undefined) libc = loadCalls();
+  // An open for writing signals the lease's holder. The default, SIGIO, would end this process.
+  if (libc?.fcntl(fd, F_SETSIG, constants.signals.SIGURG) !== 0) return true;
+  if (libc.fcntl(fd, F_SETLEASE, F_RDLCK) !== 0) return true;
+  libc.fcntl(fd, F_SETLEASE, F_UNLCK);
+  return false;
 }
 
 const SEEK_DATA = 3;
