@@ -122,7 +122,8 @@ for (const [name, open] of Object.entries(SERVICES))
       await using bench = await onSmallDisk(DISK_MIB);
       const { ready } = await bench.up("--nodes", "1", "--no-merge");
       using service = await open(ready);
-      const rounds = [await round(service, 0)];
+      // The store can refuse for a moment while it frees pages, and the machine's load decides when.
+      const rounds = [await round(service, Math.ceil((DISK_MIB * MIB) / 4 / service.itemBytes))];
       const first = rounds[0]!.stored;
       expect((first * service.itemBytes) / MIB).toBeWithin(DISK_MIB / 4, DISK_MIB);
       // Each client's last item may have fitted only by chance.
