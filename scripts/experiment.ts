@@ -201,6 +201,11 @@ const experiments: readonly Experiment[] = [
     run: ([seeds]) => runSeeds("expiry", seeds ?? "1000"),
   },
   {
+    name: "erasure-seeds",
+    description: "1000 seeds of S3 with shards and conversions (or: erasure-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("erasure", seeds ?? "1000"),
+  },
+  {
     name: "feed-seeds",
     description: "1000 seeds of S3's feed of changes (or: feed-seeds N|A..B)",
     run: ([seeds]) => runSeeds("feed", seeds ?? "1000"),

@@ -41,7 +41,13 @@ async function fill(dir: string, count: number): Promise<void> {
       const chunk = chunkIdOf(1, at + 1);
       const size = data.length;
       const object = objectRow.encode({ ...first, size, chunk, etag: Bun.MD5.hash(data, "hex") });
-      const placed = chunkRow.encode({ size, holders: [nodeId("a")] });
+      const placed = chunkRow.encode({
+        size,
+        holders: [nodeId("a")],
+        shards: [],
+        isReduced: false,
+        isUnconverted: false,
+      });
       rows.push({ op: "put", key: rowKeys.current(bucket.id, key), value: object, wroteAt: 1 });
       rows.push({ op: "put", key: rowKeys.chunk(chunk), value: placed, wroteAt: 1 });
       small.push({

@@ -53,7 +53,16 @@ test("the list of chunks is the same in memory and in files", () => {
     const upload = { isReduced: false, headers: [], tags: [], algorithm: "", isFullObject: false };
     const absent = { acl: null, encryption: null, retention: null, isHeld: null, conditions: null };
     for (const { at, chunk } of each)
-      list.addRow(rowKeys.chunk(chunk), chunkRow.encode({ size: at, holders: [] }));
+      list.addRow(
+        rowKeys.chunk(chunk),
+        chunkRow.encode({
+          size: at,
+          holders: [],
+          shards: [],
+          isReduced: false,
+          isUnconverted: false,
+        }),
+      );
     for (const { at } of each) {
       const row = uploadRow.encode({ ...upload, ...absent, begunMs: at, activeMs: 0 });
       list.addRow(rowKeys.upload(1, "k", at * 65_536), row);

@@ -29,6 +29,7 @@ import { rehearseMutants } from "./table/rehearse.ts";
 import { relayMutants } from "./table/relay.ts";
 import { s3Mutants } from "./table/s3.ts";
 import { backgroundMutants } from "./table/s3-background.ts";
+import { s3ErasureMutants } from "./table/s3-erasure.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
 import { feedMutants } from "./table/s3-feed.ts";
 import { identityMutants } from "./table/s3-identities.ts";
@@ -69,6 +70,7 @@ export const mutants: readonly Mutant[] = [
   ...identityMutants,
   ...backgroundMutants,
   ...expiryMutants,
+  ...s3ErasureMutants,
   ...feedMutants,
   ...watchMutants,
   ...volumeMutants,

@@ -36,7 +36,7 @@ function storeAndPath() {
   };
   const router = {
     *sourcesOf() {
-      return yield* new Future().resolve(["a"]);
+      return yield* new Future().resolve({ holders: ["a"], shards: [], doubted: [] });
     },
     failed() {},
   };
@@ -54,6 +54,7 @@ async function write(mover: ChunkMover, id: string, pieces: readonly Buffer[]): 
     standbys: [],
     ackCount: 1,
     requiredTarget: null,
+    coded: null,
   });
   for (const piece of pieces) await toPromise(writer.write(piece));
   await toPromise(writer.finish());

@@ -13,7 +13,7 @@ import {
 import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
-import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
+import { DEFAULT_SETTINGS, type S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { FormatUpgrader } from "../../src/engine/s3/chunks/upgrade.ts";
 import {
   type CopySource,
@@ -76,7 +76,7 @@ test("a new leader records the format of a first upgrade, and never lowers it", 
   const layer = emptyOverlay();
   const view = overlaid({ get: () => null, range: () => [] }, layer);
   const proposed: S3Command[] = [
-    { kind: "upgrade", format: S3_FORMAT, readers: [] },
+    { kind: "upgrade", format: S3_FORMAT, readers: [], blockBytes: null },
     { kind: "fence", boot: 1 },
   ];
   for (const [version, command] of proposed.entries()) {
@@ -102,6 +102,7 @@ function upgraderOf(
     call: (to: NodeId) => new Future<Answer>().resolve(answerOf(reports[to] ?? null)),
     read: (work) => work(master.rows),
     members: () => MEMBERS,
+    settings: DEFAULT_SETTINGS,
     monotonicMs: () => (monotonicMs += 1_000),
   };
   return new FormatUpgrader(deps as S3Deps);

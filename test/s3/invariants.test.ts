@@ -13,10 +13,11 @@ test("a write opens no second chunk", async () => {
     standbys: () => [],
     ackCount: 1,
     vitalAmong: () => null,
+    rules: () => ({ staying: ["n1"], places: [], coding: null }),
   };
   const write = new PendingWrite({ sessions, placement } as never);
-  expect((await toPromise(write.open())).id).toBe(id);
-  expect(() => write.open().next()).toThrow("a write opens one chunk");
+  expect((await toPromise(write.open({ size: 1, isReduced: false }))).id).toBe(id);
+  expect(() => write.open({ size: 1, isReduced: false }).next()).toThrow("a write opens one chunk");
 });
 
 test("an allocator detects an open chunk ID below its commit floor", async () => {

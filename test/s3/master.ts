@@ -38,6 +38,7 @@ export const PLAIN = {
   etag: "e",
   checksum: null,
   chunk: null,
+  shards: [],
   acl: null,
   encryption: null,
   source: null,
@@ -114,7 +115,7 @@ export class Master {
   }
 
   upgrade(readers = MEMBERS, format = S3_FORMAT): CommitResult {
-    return this.run({ kind: "upgrade", format, readers });
+    return this.run({ kind: "upgrade", format, readers, blockBytes: null });
   }
 
   /** One that may be committed. */

@@ -328,7 +328,7 @@ const KEYS = ["app", "of-app", "ada", "of-ada", "bob", "own"];
 /** A cluster with all that settings can give, and with keys of the operator's beside and below it. */
 function withEverything(): Started {
   const sim = new Started();
-  sim.commit({ kind: "upgrade", format: 7, readers: ALL });
+  sim.commit({ kind: "upgrade", format: 7, readers: ALL, blockBytes: null });
   sim.restart(ALL, EVERYTHING);
   const { secret } = USER;
   sim.declare({

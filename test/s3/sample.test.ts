@@ -16,7 +16,13 @@ import { Background, C } from "./background-bench.ts";
 /** The argument has the counters of each boot's chunks. */
 function samplerOf(...boots: number[][]): (seed: number) => Promise<string[]> {
   const rows = new S3Rows({ get: () => null, range: () => [] }, 1);
-  const value = chunkRow.encode({ size: 1, holders: [C] });
+  const value = chunkRow.encode({
+    size: 1,
+    holders: [C],
+    shards: [],
+    isReduced: false,
+    isUnconverted: false,
+  });
   for (const [at, counters] of boots.entries())
     for (const counter of counters) rows.put(rowKeys.chunk(chunkIdOf(at + 1, counter)), value);
   return async (seed) => {

@@ -46,7 +46,13 @@ async function seed(dir: string, count: number, holders: readonly string[]): Pro
       const [data, chunk] = [utf8(key), chunkIdOf(1, at + 1)];
       const size = data.length;
       const object = objectRow.encode({ ...first, size, chunk, etag: Bun.MD5.hash(data, "hex") });
-      const placed = chunkRow.encode({ size, holders: holders.map(nodeId) });
+      const placed = chunkRow.encode({
+        size,
+        holders: holders.map(nodeId),
+        shards: [],
+        isReduced: false,
+        isUnconverted: false,
+      });
       rows.push({ op: "put", key: rowKeys.current(bucket.id, key), value: object, wroteAt: 1 });
       rows.push({ op: "put", key: rowKeys.chunk(chunk), value: placed, wroteAt: 1 });
       const [value, path] = [

@@ -12,6 +12,7 @@ import { manifestRow, PartList } from "../s3/metadata/manifest.ts";
 import { KEY_SPLIT_BYTES } from "../s3/metadata/rows.ts";
 import {
   auditRow,
+  classChangeRow,
   completedRow,
   type Digest,
   digestsRow,
@@ -128,6 +129,18 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): RowMaskRule | null {
       return key[NAME_AT] === 0
         ? { key, value: (value) => maskedRecord(mask, value) }
         : { key, value: through(digestsRow, (row) => ({ digests: maskedDigests(row.digests) })) };
+    case "classChange":
+      // The walk begins again, since its cursor is an object's key.
+      return {
+        key,
+        value: through(classChangeRow, (row) => ({
+          ...row,
+          from: new Uint8Array(0),
+          partial: null,
+        })),
+      };
+    case "coding":
+    case "unconverted":
     case "dropped":
     case "chunk":
     case "chunkShares":

@@ -6,7 +6,7 @@
 import { foundingArea } from "./founding/area.ts";
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
 import { auditArea, intakeArea, nodeArea, slowArea } from "./node/area.ts";
-import { expiryArea, s3Area } from "./s3/area.ts";
+import { erasureArea, expiryArea, s3Area } from "./s3/area.ts";
 import { feedArea } from "./s3/feed-area.ts";
 import type { Area } from "./scenario/area.ts";
 import { syncArea } from "./sync/area.ts";
@@ -25,6 +25,7 @@ export const areas: readonly Area[] = [
   nodeArea,
   auditArea,
   expiryArea,
+  erasureArea,
   foundingArea,
   slowArea,
   intakeArea,

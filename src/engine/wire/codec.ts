@@ -297,6 +297,24 @@ export const addedField = <T>(tag: number, item: Field<T>): Field<T | null> => (
   },
 });
 
+/** An added field that is absent while it is false. */
+export function addedFlag(tag: number): Field<boolean> {
+  const field = addedField(tag, flag);
+  return {
+    write: (to, value) => field.write(to, value ? true : null),
+    read: (from, what) => field.read(from, what) === true,
+  };
+}
+
+/** An added field that is absent while it is empty. */
+export function addedList<T>(tag: number, items: Field<readonly T[]>): Field<readonly T[]> {
+  const field = addedField(tag, items);
+  return {
+    write: (to, value) => field.write(to, value.length === 0 ? null : value),
+    read: (from, what) => field.read(from, what) ?? [],
+  };
+}
+
 /** A codec for an object of named fields. `readInto` decodes them into an existing object. */
 type Struct<T> = Field<T> & {
   readInto<Given extends object>(value: Given, from: WireReader, what: string): Given & T;

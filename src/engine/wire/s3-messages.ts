@@ -21,8 +21,10 @@ import {
 
 /** The size limit of a metadata command. The largest one completes an upload of 10,000 parts. */
 const COMMAND_BYTES_MAX = 4 * 1_024 * 1_024;
-/** A block of 256 KiB and its checksum. */
-const BLOCK_BYTES_MAX = 256 * 1_024 + 8;
+/** A block of 256 KiB and its checksum, and in a parity shard one more checksum. */
+const BLOCK_BYTES_MAX = 256 * 1_024 + 16;
+/** The most files that one chunk has on a node. */
+const FILE_COUNT_MAX = 16;
 const PROOF_BYTES_MAX = 160 * 1_024;
 /** The maximum number of keys in one DeleteObjects request. */
 export const DELETE_COUNT_MAX = 1_000;
@@ -57,7 +59,10 @@ export const s3Requests = {
   "table.command": [220, { body: bytes(COMMAND_BYTES_MAX) }],
   /** Answered once this replica has the leader's newest version, or `minVersion` if `local`. */
   "table.read": [221, { local: flag, minVersion: u53 }],
-  /** Writes one block of a chunk. The answer to the last block means that the whole chunk is durable. */
+  /**
+   * Writes one block of a copy or a shard. The answer to the last block means that the whole file is durable.
+   * A shard's last block is empty if the chunk ends before it.
+   */
   "chunk.write": [222, { id: chunkId, index: u32, isLast: flag, block }],
   "chunk.abandon": [223, { id: chunkId }],
   "chunk.read": [224, { id: chunkId, index: u32 }],
@@ -74,6 +79,8 @@ export const s3Requests = {
   "chunk.log-find": [230, { hashes: hashes(LEAF_COUNT_MAX), proves: flag }],
   /** Asks a voter for the time. */
   "chunk.clock": [231, {}],
+  /** Asks which files a node has of a chunk without a row. It is sent only once some chunk has been coded. */
+  "chunk.files": [232, { id: chunkId }],
 } as const;
 
 export const s3Answers = {
@@ -89,4 +96,5 @@ export const s3Answers = {
   "chunk.log-has": [245, { count: u32, proof: text(PROOF_BYTES_MAX) }],
   /** A voter's time. `steadyMs` omits the wall clock's forward jumps since the node started. */
   "chunk.clock-is": [246, { wallMs: u53, steadyMs: u53 }],
+  "chunk.files-are": [247, { ids: list(chunkId, FILE_COUNT_MAX) }],
 } as const;

@@ -85,7 +85,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.cached-block-not-verified",
     test: ["s3/block-reuse", "a damaged block in the page cache"],
-    edits: [["isValidBlock(span, index, block, blockBytes)", "true"]],
+    edits: [["isValidBlock(file, index, block, blockBytes)", "true"]],
   },
   {
     name: "table.dropped-block-skipped",
@@ -168,7 +168,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.chunk-found-not-synced",
     test: ["s3/power-cut", "a killed process left behind"],
-    edits: [["yield* this.store.adopt(chunk);", ";"]],
+    edits: [["yield* this.store.adopt(file);", ";"]],
   },
   {
     name: "table.damage-forgotten",
@@ -275,14 +275,14 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.placed-not-fenced",
     area: "table",
-    edits: [["!isCommittable(change.rows, guard)", "false"]],
+    edits: [["!isCommittable(rows, command.guard)", "false"]],
   },
   {
     name: "table.placed-without-copy",
     area: "table",
     edits: [
       [
-        "if («yield* this.store.isWhole(chunk, { reads: true })») yield* this.store.adopt",
+        "if («yield* this.store.isWhole(file, { reads: true })») yield* this.store.adopt",
         "($&) || true",
       ],
     ],

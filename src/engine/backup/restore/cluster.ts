@@ -317,7 +317,10 @@ async function fillDisks(
   const placed = (row: PutOp): PutOp => {
     if (!hasPrefix(row.key, prefixes.chunk)) return row;
     const holders = preferredNodes(names, keyParts.chunk(row.key));
-    return { ...row, value: chunkRow.encode({ size: chunkRow.decode(row.value).size, holders }) };
+    return {
+      ...row,
+      value: chunkRow.encode({ ...chunkRow.decode(row.value), holders, shards: [] }),
+    };
   };
   const pages = journal.step("pages");
   const advance = progress("keys and metadata", manifest.store.bytes);

@@ -38,24 +38,19 @@ export const decodeChunkRow = ({ key, value }: S3Row): Chunk => ({
   ...chunkRow.decode(value),
 });
 
-export function chunkAt(rows: S3Rows, id: ChunkId): Chunk | null {
-  const row = rows.get(rowKeys.chunk(id), chunkRow);
-  return row && { id, ...row };
-}
-
 /** Splits chunks into batches. A batch ends once its total cost reaches `costMax`. */
-export function* batchesOf(
-  chunks: readonly Chunk[],
+export function* batchesOf<T extends Pick<Chunk, "size">>(
+  chunks: readonly T[],
   costMax = CHUNK_BATCH_BYTES_MAX,
-  costOf = ({ size }: Chunk): number => size,
-): Generator<readonly [Chunk, ...Chunk[]]> {
-  let batch: Chunk[] = [];
+  costOf = ({ size }: T): number => size,
+): Generator<readonly [T, ...T[]]> {
+  let batch: T[] = [];
   let cost = 0;
   for (const [at, chunk] of chunks.entries()) {
     batch.push(chunk);
     cost += costOf(chunk);
     if (cost < costMax && at < chunks.length - 1) continue;
-    yield batch as [Chunk, ...Chunk[]];
+    yield batch as [T, ...T[]];
     batch = [];
     cost = 0;
   }

@@ -19,6 +19,7 @@ import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { type CommandTimes, encodeDated } from "../metadata/dated.ts";
+import type { Layout } from "../metadata/layout.ts";
 import { nextRowKey, type S3Row, type S3Rows } from "../metadata/rows.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
@@ -36,7 +37,7 @@ export type S3Settings = {
   readonly uploadExpiryMs: number;
   /** An object of up to this size travels in its metadata commit, and every member stores it. */
   readonly inlineBytes: number;
-  /** The rate at which a node takes over its share of existing chunks. 0: it takes none. */
+  /** The rate at which a node takes over or converts its share of existing chunks. 0: it does neither. */
   readonly rebalanceBytesPerSecond: number;
   /** A node begins to read all its chunks this often. */
   readonly scrubPeriodMs: number;
@@ -207,10 +208,12 @@ export type TransferContext = {
   readonly files: CachedBlocks | null;
 };
 
+/** The files of a chunk for a reader. `holders` are in the order in which to ask them, and the shards on `doubted` nodes come last. */
+export type ChunkSources = Layout & { readonly doubted: readonly NodeId[] };
+
 /** The chunk locations and store health, which only the main thread knows. */
 export type ChunkRouter = {
-  /** The nodes that hold a chunk, in the order in which to ask them. */
-  sourcesOf(id: ChunkId): Task<readonly NodeId[]>;
+  sourcesOf(id: ChunkId): Task<ChunkSources>;
   /** Reports that a store has failed, or is only slow. */
   failed(node: NodeId, isSlow?: boolean): void;
 };

@@ -5,28 +5,32 @@
  * tells it what to copy, check and delete.
  */
 
+import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { NodeId } from "../../base/ids.ts";
 import type { Disks } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { type Future, type Task, whenAll } from "../../host/task.ts";
 import { TransferQueue } from "../../host/transfer-queue.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
+import { possibleFilesOf, shardPlaceOf } from "../metadata/codes.ts";
 import { type ChunkId, chunkIdOf, chunkName } from "../metadata/schema.ts";
 import {
+  blockBytesIn,
   blockCountOf,
   CHECKSUM_BYTES,
+  type ChunkFile,
   type ChunkRef,
+  fileBytesOf,
   isValidBlock,
   requireIntact,
   storedBytesOf,
 } from "./blocks.ts";
-import type { ChunkRouter, S3Settings } from "./deps.ts";
+import type { ChunkRouter, ChunkSources, S3Settings } from "./deps.ts";
 import { ChunkDisks } from "./storage/chunk-disks.ts";
 import type { ChunkDraft, DiskChunks } from "./storage/chunks.ts";
+import { LayoutReader } from "./transfer/layout-reader.ts";
 import { ChunkMover } from "./transfer/mover.ts";
-import { BlockReader } from "./transfer/reader.ts";
 import { WINDOW_BLOCKS_MAX } from "./transfer/transfer-window.ts";
 
 /** A sentinel chunk ID. Reading it first on a link makes the peer hand that link to a worker thread. */
@@ -112,6 +116,10 @@ export class ChunkLane {
         yield* this.write(body);
         return ACK;
       }
+      if (body.kind === "chunk.files") {
+        const ids = possibleFilesOf(body.id).filter((id) => this.chunks.bytesOf(id) > 0);
+        return { kind: "chunk.files-are", ids };
+      }
       if (body.kind === "chunk.read") {
         const block = yield* this.chunks.read(body.id, body.index);
         countTraffic(this.deps.traffic, READ_SLOT, block?.length ?? 0);
@@ -143,10 +151,12 @@ export class ChunkLane {
       bytesOf: (ids: readonly ChunkId[]) => ids.map((id) => chunks.bytesOf(id)),
       remove: (ids: readonly ChunkId[]) => chunks.remove(ids),
       isWhole: (chunk: ChunkRef, depth: CheckDepth) => this.isWhole(chunk, depth),
-      copy: (chunk: ChunkRef, sources: readonly NodeId[]) => this.copy(chunk, sources),
+      copy: (file: ChunkFile, sources: ChunkSources) => this.copy(file, sources),
+      isParityRight: (file: ChunkFile, draw: number, sources: ChunkSources) =>
+        this.isParityRight(file, draw, sources),
       isEmptying: () => this.deps.disks.all.some(({ isEmptying }) => isEmptying),
-      settle: (id: ChunkId, size: number | null, sources: readonly NodeId[]) =>
-        this.settle(id, size, sources),
+      settle: (id: ChunkId, file: ChunkFile | null, sources: ChunkSources) =>
+        this.settle(id, file, sources),
       adopt: (id: ChunkId) => chunks.adopt(id),
       markedDamaged: () => chunks.markedDamaged(),
       markDamaged: (id: ChunkId) => chunks.markDamaged(id),
@@ -192,18 +202,18 @@ export class ChunkLane {
     }
     this.staging.delete(id);
     yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);
-    const bytes = index * (this.deps.settings.blockBytes + CHECKSUM_BYTES) + block.length;
+    const bytes = index * this.strideOf(id) + block.length;
     if (this.sealed.length < NEW_CHUNKS_MAX) this.sealed.push({ id, bytes });
   }
 
-  /** Leaves one intact copy of a chunk, on a disk that is not being emptied. `size` is null if it has no row. */
-  private *settle(id: ChunkId, size: number | null, sources: readonly NodeId[]): Task {
-    const { chunks, deps } = this;
+  /** Leaves one intact copy of a chunk, on a disk that is not being emptied. `listed` is null if it has no row. */
+  private *settle(id: ChunkId, listed: ChunkFile | null, sources: ChunkSources): Task {
+    const { chunks } = this;
     const holders = chunks.holdersOf(id);
     if (holders.length === 0) return;
     const bytes = Math.max(...holders.map((each) => each.chunks.bytesOf(id)));
-    const blockCount = Math.ceil(bytes / (deps.settings.blockBytes + CHECKSUM_BYTES));
-    const chunk = { id, size: size ?? bytes - blockCount * CHECKSUM_BYTES };
+    const found = { id, size: bytes - Math.ceil(bytes / this.strideOf(id)) * CHECKSUM_BYTES };
+    const chunk = listed ?? { ...found, chunk: found };
     const kept = holders.find(({ disk }) => !disk.isEmptying)?.chunks;
     if (kept === undefined || !(yield* this.isWhole(chunk, { reads: true }, kept)))
       return yield* this.copy(chunk, sources);
@@ -218,9 +228,9 @@ export class ChunkLane {
   ): Task<boolean> {
     const { deps } = this;
     const { blockBytes } = deps.settings;
-    if (chunks.bytesOf(chunk.id) !== storedBytesOf(chunk.size, blockBytes)) return false;
+    if (chunks.bytesOf(chunk.id) !== fileBytesOf(chunk, blockBytes)) return false;
     if (!reads) return true;
-    for (let index = 0; index < blockCountOf(chunk.size, blockBytes); index++) {
+    for (let index = 0; index < this.blockCountIn(chunk); index++) {
       const block = yield* chunks.read(chunk.id, index);
       if (block === null || !isValidBlock(chunk, index, block, blockBytes)) return false;
       if (bytesPerMs !== undefined)
@@ -229,11 +239,23 @@ export class ChunkLane {
     return true;
   }
 
-  private *copy(chunk: ChunkRef, sources: readonly NodeId[]): Task<void> {
+  /** Computes the block of a parity shard that `draw` picks, and compares it. It passes if the data cannot be read. */
+  private *isParityRight(file: ChunkFile, draw: number, sources: ChunkSources): Task<boolean> {
+    const index = draw % this.blockCountIn(file);
+    try {
+      const computed = yield* new LayoutReader(this.mover).blockOf(file, index, sources);
+      const stored = yield* this.chunks.read(file.id, index);
+      return stored !== null && equalBytes(stored, computed);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return true;
+    }
+  }
+
+  private *copy(chunk: ChunkFile, sources: ChunkSources): Task<void> {
     const { deps, chunks } = this;
-    const { blockBytes } = deps.settings;
-    const last = blockCountOf(chunk.size, blockBytes) - 1;
-    const staged = chunks.stage(chunk.id, storedBytesOf(chunk.size, blockBytes));
+    const last = this.blockCountIn(chunk) - 1;
+    const staged = chunks.stage(chunk.id, fileBytesOf(chunk, deps.settings.blockBytes));
     staged.isCopy = true;
     try {
       yield* staged.seal(last, yield* this.fill(staged, chunk, sources));
@@ -245,22 +267,24 @@ export class ChunkLane {
   }
 
   /** Fetches a chunk's blocks concurrently, and writes all but the last, which it returns. */
-  private *fill(draft: ChunkDraft, chunk: ChunkRef, sources: readonly NodeId[]): Task<Uint8Array> {
+  private *fill(draft: ChunkDraft, chunk: ChunkFile, sources: ChunkSources): Task<Uint8Array> {
     const { copyQueue } = this;
-    const { blockBytes } = this.deps.settings;
-    const last = blockCountOf(chunk.size, blockBytes) - 1;
-    const reader = new BlockReader(this.mover);
+    const blockBytes = blockBytesIn(chunk.id, this.deps.settings.blockBytes);
+    const last = this.blockCountIn(chunk) - 1;
+    // A block of a shard may have to be computed from a whole stripe.
+    const readCount = shardPlaceOf(chunk.id)?.dataCount ?? 1;
+    const reader = new LayoutReader(this.mover);
     function* copyBlock(index: number): Task {
-      yield* draft.write(index, yield* reader.read(chunk, index, sources));
+      yield* draft.write(index, yield* reader.blockOf(chunk, index, sources));
     }
     const open: Future<void>[] = [];
     try {
       for (let index = 0; index < last; index++) {
         while (open[0]?.isDone === true) open.shift()?.result();
-        open.push(yield* copyQueue.start(blockBytes, copyBlock(index)));
+        open.push(yield* copyQueue.start(readCount * blockBytes, copyBlock(index)));
       }
-      const lastBytes = chunk.size - last * blockBytes;
-      const lastBlock = yield* copyQueue.start(lastBytes, reader.read(chunk, last, sources));
+      const lastBytes = readCount * (chunk.size - last * blockBytes);
+      const lastBlock = yield* copyQueue.start(lastBytes, reader.blockOf(chunk, last, sources));
       for (const copied of open) yield* copied;
       return yield* lastBlock;
     } finally {
@@ -268,12 +292,24 @@ export class ChunkLane {
       yield* whenAll(open);
     }
   }
+
+  private blockCountIn({ id, size }: ChunkRef): number {
+    return blockCountOf(size, blockBytesIn(id, this.deps.settings.blockBytes));
+  }
+
+  private strideOf(id: ChunkId): number {
+    return blockBytesIn(id, this.deps.settings.blockBytes) + CHECKSUM_BYTES;
+  }
 }
 
 export const isSmallWrite = (
-  { index, isLast, block }: RequestOf<"chunk.write">,
+  { id, index, isLast, block }: RequestOf<"chunk.write">,
   smallBytesMax: number,
-): boolean => index === 0 && isLast && block.length <= storedBytesOf(smallBytesMax, smallBytesMax);
+): boolean =>
+  index === 0 &&
+  isLast &&
+  block.length <= storedBytesOf(smallBytesMax, smallBytesMax) &&
+  shardPlaceOf(id) === null;
 
 export function countTraffic(traffic: IoByteCounts, direction: number, bytes: number): void {
   traffic[direction] = (traffic[direction] ?? 0) + bytes;

@@ -1,10 +1,10 @@
 /**
  * A node's S3 data path (docs/design/s3.md). Any node takes a PUT, streams its body as an immutable
- * chunk to up to three chunk stores, and forwards only the metadata to the Paxos leader. A failed
+ * chunk to up to three chunk stores, or as shards to up to six, and forwards only the metadata to the Paxos leader. A failed
  * PUT leaves garbage, which each store collects by itself. It follows the forward-to-master design
  * of tabled, the S3 service of Project Hail. These rules always hold:
  *
- * - A copy is durable before a command lists its node as a holder of the chunk.
+ * - A copy or a shard is durable before a command lists its node as a holder of the chunk.
  * - A chunk is live exactly while it has a row in the metadata. Its ID is never used again.
  * - A chunk without a row never gets one once its writer's commit floor has passed it
  *   (chunk-ids.ts).
@@ -29,7 +29,7 @@ import { FEED_TURN_MS, FeedWorker } from "../feed/worker.ts";
 import { rightsChangedBy } from "../identity/rights-changes.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { isS3Used } from "../metadata/format.ts";
-import { chunkRow, keyRow, rowKeys } from "../metadata/schema.ts";
+import { keyRow, rowKeys } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
 import { ChunkIdAllocator } from "./chunk-ids.ts";
 import { AgreedClock } from "./clock.ts";
@@ -43,9 +43,11 @@ import {
 } from "./garbage/collector.ts";
 import { type ExpiryReport, runExpiry } from "./garbage/expiry.ts";
 import { ExpiryThrottle } from "./garbage/expiry-throttle.ts";
+import { locateChunk } from "./locate.ts";
 import { PendingWrite } from "./pending.ts";
 import { Placement } from "./placement.ts";
 import { MissingCopyCheck } from "./repair/check.ts";
+import { Converter } from "./repair/converter.ts";
 import { findLostObjects } from "./repair/lost.ts";
 import { countNodeChunks, type HolderCensus, Rebalancer } from "./repair/rebalance.ts";
 import { newRepairReport, Repairer, type RepairReport } from "./repair/repair.ts";
@@ -100,6 +102,7 @@ export class S3Node {
   readonly check: MissingCopyCheck;
   readonly scrubber: ChunkScrubber;
   readonly rebalancer: Rebalancer;
+  readonly converter: Converter;
   readonly diskMigrator: DiskMigrator;
   private readonly underReplicated: ReplicaBackfill;
   private readonly expiryThrottle = new ExpiryThrottle();
@@ -107,11 +110,7 @@ export class S3Node {
   constructor(deps: S3Deps, lanes: ChunkWorkers) {
     const placement = new Placement(deps);
     const router: ChunkRouter = {
-      *sourcesOf(id) {
-        // An object that was deleted during the download has no row. Its chunks may still exist.
-        const row = deps.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
-        return placement.sources(row?.holders ?? deps.members());
-      },
+      sourcesOf: (id) => locateChunk(deps, placement, id),
       failed: (node, isSlow) => placement.failed(node, isSlow),
     };
     this.deps = deps;
@@ -129,6 +128,7 @@ export class S3Node {
     this.check = new MissingCopyCheck(this);
     this.scrubber = new ChunkScrubber(deps, this.repairer);
     this.rebalancer = new Rebalancer(this);
+    this.converter = new Converter(this);
     this.diskMigrator = new DiskMigrator(deps, this.store, this.repairer.lock);
   }
 
@@ -243,7 +243,7 @@ export class S3Node {
       this.every(PROBE_ALL_MS, () => placement.probe(deps.members())),
       this.every(REPAIR_MS, () => this.repair()),
       this.every(REPAIR_MS, () => this.check.run()),
-      this.every(REBALANCE_MS, () => this.rebalancer.run()),
+      this.every(REBALANCE_MS, () => this.rearrange()),
       this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
       this.every(EARLY_COLLECT_MS, () => this.collectIfDue()),
       this.every(EXPIRE_MS, () => this.expireAtLeader()),
@@ -369,6 +369,13 @@ export class S3Node {
     yield* this.underReplicated.repair();
     yield* this.check.checkLate();
     yield* this.rebalancer.survey();
+    yield* this.converter.review();
+  }
+
+  /** Moves the chunks that are safe where they are. Conversions and moves share one rate. */
+  private *rearrange(): Task {
+    yield* this.converter.run();
+    yield* this.rebalancer.run();
   }
 
   private *afterScrub(): Task {

@@ -8,11 +8,13 @@ import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import type { Chunk, ChunkId } from "../metadata/schema.ts";
+import { wantedForm } from "../metadata/layout.ts";
+import type { Chunk, ChunkId, WrittenChunk } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
 import type { ChunkIdAllocator } from "./chunk-ids.ts";
 import type { AgreedClock } from "./clock.ts";
 import type { Placement } from "./placement.ts";
+import { fillShards } from "./shard-placement.ts";
 import type { NewChunk } from "./transfer/writer.ts";
 import type { FormatUpgrader } from "./upgrade.ts";
 
@@ -22,6 +24,9 @@ type Parts = {
   readonly upgrader: FormatUpgrader;
   readonly clock: AgreedClock;
 };
+
+/** What is known of a chunk before its data comes. `size` is the least that it will have. */
+export type ExpectedChunk = Pick<Chunk, "size" | "isReduced">;
 
 /** Tracks one uploaded body from the allocation of its chunk ID to its commit. The caller must `close` it. */
 export class PendingWrite {
@@ -34,8 +39,9 @@ export class PendingWrite {
   }
 
   /** Allocates the chunk's ID and picks its stores. It may be called only once. */
-  *open(): Task<NewChunk> {
-    const { placement, sessions } = this.parts;
+  *open(expected: ExpectedChunk): Task<NewChunk> {
+    const { placement, sessions, upgrader } = this.parts;
+    if (expected.isReduced) yield* upgrader.allowShards();
     const id = yield* sessions.open();
     invariant(this.id === null, "a write opens one chunk");
     this.id = id;
@@ -47,11 +53,12 @@ export class PendingWrite {
       standbys: placement.standbys(id, targets),
       ackCount: placement.ackCount,
       requiredTarget: placement.vitalAmong(targets),
+      coded: this.shardsFor(id, expected),
     };
   }
 
   /** Forwards the command to the leader. `chunk` must be durable, or null for an empty or inline body. */
-  *commit(chunk: Chunk | null, command: () => S3Command): Task<CommitResult> {
+  *commit(chunk: WrittenChunk | null, command: () => S3Command): Task<CommitResult> {
     const { placement, sessions, upgrader, clock } = this.parts;
     const missed = chunk && (yield* placement.missedZone(chunk.holders, this.targets));
     if (missed !== null)
@@ -71,5 +78,16 @@ export class PendingWrite {
 
   close(): void {
     if (this.id !== null) this.parts.sessions.close(this.id);
+  }
+
+  /** Picks the stores of a chunk's shards. Returns null unless it has a code, and enough stores are up and have room. */
+  private shardsFor(id: ChunkId, expected: ExpectedChunk): NewChunk["coded"] {
+    const { placement } = this.parts;
+    const rules = placement.rules();
+    const code = wantedForm(rules, expected);
+    if (code === null) return null;
+    const { added, isReady } = fillShards(placement, rules, { id, holders: [], shards: [] }, code);
+    const haveRoom = !added.some(({ node }) => placement.isLowOnSpace(node));
+    return isReady && haveRoom ? { shards: added, places: rules.places } : null;
   }
 }

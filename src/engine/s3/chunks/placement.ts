@@ -18,6 +18,8 @@ import {
 } from "../../base/zones.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { forEachTask, spawn, type Task } from "../../host/task.ts";
+import { codingIn } from "../metadata/chunk-table.ts";
+import { copyCountAmong, type LayoutRules } from "../metadata/layout.ts";
 import { type ChunkId, COPY_COUNT } from "../metadata/schema.ts";
 import type { S3Deps } from "./deps.ts";
 
@@ -49,7 +51,8 @@ export const preferredNodes = (
   nodes: readonly NodeId[],
   id: ChunkId,
   places = NO_TOPOLOGY,
-): NodeId[] => spreadOverZones(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
+  count = COPY_COUNT,
+): NodeId[] => spreadOverZones(places, byScore(places, nodes, id)).slice(0, count);
 
 export class Placement {
   /** The round-trip times of pings to the other stores. */
@@ -69,7 +72,7 @@ export class Placement {
   }
 
   get copyCount(): number {
-    return Math.min(COPY_COUNT, this.staying().length);
+    return copyCountAmong(this.staying());
   }
 
   get ackCount(): number {
@@ -102,14 +105,22 @@ export class Placement {
     return staying.length > 0 ? staying : members;
   }
 
+  rules(): LayoutRules {
+    return {
+      staying: this.staying(),
+      places: this.deps.places(),
+      coding: this.deps.read(codingIn),
+    };
+  }
+
   /** Whether a copy on this node counts towards the copies that a chunk should have. */
   counts(node: NodeId): boolean {
     return !this.isGone(node) && this.staying().includes(node);
   }
 
   /** Returns the nodes where a chunk belongs while every member is up and has free space. */
-  homes(id: ChunkId): NodeId[] {
-    return preferredNodes(this.staying(), id, this.deps.places());
+  homes(id: ChunkId, count = COPY_COUNT): NodeId[] {
+    return preferredNodes(this.staying(), id, this.deps.places(), count);
   }
 
   /**
@@ -142,6 +153,11 @@ export class Placement {
 
   isDown(node: NodeId): boolean {
     return this.downSinceMs.has(node);
+  }
+
+  /** Whether a node that a row lists is down, or no member any more. */
+  isAbsent(node: NodeId): boolean {
+    return this.isDown(node) || !this.deps.members().includes(node);
   }
 
   isLowOnSpace(node: NodeId): boolean {

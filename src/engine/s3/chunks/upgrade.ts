@@ -11,7 +11,13 @@ import { waitAtMost } from "../../host/host.ts";
 import { allOf, type Future, spawn, type Task } from "../../host/task.ts";
 import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import { FORMAT_PROBE_ID } from "../../wire/s3-messages.ts";
-import { assuredS3Format, FLOOR_S3_FORMAT, S3_FORMAT, s3FormatOf } from "../metadata/format.ts";
+import {
+  assuredS3Format,
+  CODING_FORMAT,
+  FLOOR_S3_FORMAT,
+  S3_FORMAT,
+  s3FormatOf,
+} from "../metadata/format.ts";
 import { commit, type S3Deps } from "./deps.ts";
 
 const RELEASE_AT = 1;
@@ -50,6 +56,11 @@ export class FormatUpgrader {
     yield* attempt;
   }
 
+  /** Raises the rows to the format that has shards, if the upgrade is finalized. */
+  *allowShards(): Task {
+    if (this.deps.read(assuredS3Format) >= CODING_FORMAT) yield* this.require(CODING_FORMAT);
+  }
+
   /** Explains why some of these nodes may not run this release, or returns null if all do. */
   *whyNotOnRelease(nodes: readonly NodeId[]): Task<string | null> {
     const reports = yield* allOf(nodes.map((node) => this.reportOf(node)));
@@ -68,7 +79,8 @@ export class FormatUpgrader {
     if (doubt !== null)
       throw new EngineError("NOT_READY", `this needs every node to run this release, but ${doubt}`);
     const format = Math.max(wanted, assured);
-    const { error } = yield* commit(deps, { kind: "upgrade", format, readers });
+    const blockBytes = format >= CODING_FORMAT ? deps.settings.blockBytes : null;
+    const { error } = yield* commit(deps, { kind: "upgrade", format, readers, blockBytes });
     if (error !== "") throw new EngineError("NOT_READY", "the members have just changed");
   }
 

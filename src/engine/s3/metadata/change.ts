@@ -5,19 +5,17 @@
  * deletes the row.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { allMembers, decodeMap, leavingMembers } from "../../paxos/cluster/cluster-map.ts";
-import { replicatedKeys } from "../../store/keys.ts";
+import { allMembers } from "../../paxos/cluster/cluster-map.ts";
 import { AuditTrail, type ChangeOrigin } from "../audit/trail.ts";
+import { ChunkTable, clusterMapIn } from "./chunk-table.ts";
+import type { CommandOf } from "./commands.ts";
 import { manifestRow, type PartList } from "./manifest.ts";
 import { LeaderRefusal } from "./refusal.ts";
 import { NO_VALUE, type S3Rows } from "./rows.ts";
 import {
   bootOf,
   bootRow,
-  type Chunk,
   type ChunkId,
-  COPY_COUNT,
-  chunkRow,
   counterOf,
   garbageRow,
   rowKeys,
@@ -32,10 +30,8 @@ export const NO_RESULT: KeyResult = { versionId: "", isMarker: false };
 /** The most chunks that one command frees, and the most part rows that it removes. Later commands do the rest. */
 export const FREED_CHUNKS_MAX = 500;
 
-const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
-
 export const votersIn = (rows: S3Rows): readonly NodeId[] =>
-  rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
+  clusterMapIn(rows)?.members.map(({ id }) => id) ?? [];
 
 /** Whether this chunk ID can still be committed, because its writer has not given it up. False is final. */
 export function isCommittable(rows: S3Rows, id: ChunkId): boolean {
@@ -54,8 +50,7 @@ export class MetadataTxn {
   /** The usage counts of the command's bucket. */
   readonly meter: UsageMeter;
   readonly trail: AuditTrail;
-  /** The chunk copies that this command frees, for the garbage queue. */
-  readonly garbage: Chunk[] = [];
+  readonly chunks: ChunkTable;
   /** How many more chunks this command may free. The limit bounds every node's work per command. */
   private dropBudget = FREED_CHUNKS_MAX;
 
@@ -69,22 +64,23 @@ export class MetadataTxn {
     this.via = cause.via;
     this.meter = new UsageMeter(rows, cause.bucketId);
     this.trail = new AuditTrail(rows, cause, timeMs);
+    this.chunks = new ChunkTable(rows);
     this.rows = rows;
     this.stamp = stamp;
     this.timeMs = timeMs;
   }
 
   /** Registers a new chunk. Refuses an ID that its writer has given up, since it may be collected already. */
-  addChunk(chunk: Chunk | null): void {
+  addChunk({ chunk, shards }: CommandOf<"put" | "part">, isReduced: boolean): void {
     if (chunk === null) return;
     if (!isCommittable(this.rows, chunk.id)) throw new LeaderRefusal("SessionOver");
-    this.putChunk(chunk);
+    this.chunks.put({ ...chunk, shards, isReduced }, null);
   }
 
-  putChunk(chunk: Chunk): void {
-    this.rows.put(rowKeys.chunk(chunk.id), chunkRow.encode(chunk));
-    if (chunk.holders.length < COPY_COUNT && chunk.holders.length < this.stayingCount())
-      this.rows.put(rowKeys.owed(chunk.id), NO_VALUE);
+  /** Refuses to give a standard object the data of a reduced one, which the source may have become since it was read. */
+  requireAsSafe(source: { readonly isReduced: boolean }, isReduced: boolean): void {
+    if (source.isReduced && !isReduced && this.chunks.rules.coding !== null)
+      throw new LeaderRefusal("ConditionalRequestConflict");
   }
 
   /** Adds a reference to the data of an existing version or part. */
@@ -103,20 +99,14 @@ export class MetadataTxn {
     if (id === null) return;
     this.dropBudget--;
     if (this.addShares(rowKeys.chunkShares(id), -1)) return;
-    const row = this.rows.get(rowKeys.chunk(id), chunkRow);
-    if (row !== null) this.garbage.push({ id, ...row });
-    this.rows.delete(rowKeys.chunk(id));
-    this.settleOwed(id);
+    this.chunks.delete(id);
   }
 
   /** Writes the chunks that the command freed into the queue of garbage, as its last step. */
   queueGarbage(): void {
-    if (this.garbage.length > 0)
-      this.rows.put(rowKeys.garbage(this.stamp), garbageRow.encode({ chunks: this.garbage }));
-  }
-
-  settleOwed(id: ChunkId): void {
-    if (this.rows.has(rowKeys.owed(id))) this.rows.delete(rowKeys.owed(id));
+    const { garbage } = this.chunks;
+    if (garbage.length > 0)
+      this.rows.put(rowKeys.garbage(this.stamp), garbageRow.encode({ chunks: garbage }));
   }
 
   /** Frees the chunks of a multipart object, or leaves that to later commands if they are many. */
@@ -150,7 +140,7 @@ export class MetadataTxn {
   }
 
   members(): readonly NodeId[] {
-    const map = this.rows.get(replicatedKeys.clusterMap(), mapRow);
+    const map = clusterMapIn(this.rows);
     return map === null ? [] : allMembers(map).map(({ id }) => id);
   }
 
@@ -162,11 +152,6 @@ export class MetadataTxn {
     }
     for (let index = 0; index < parts.length; index++) this.dropChunk(parts.chunkAt(index));
     return true;
-  }
-
-  private stayingCount(): number {
-    const map = this.rows.get(replicatedKeys.clusterMap(), mapRow);
-    return map === null ? 0 : allMembers(map).length - leavingMembers(map).length;
   }
 
   /** Changes a count of extra references. Returns false, and changes nothing, if it would fall below zero. */

@@ -6,6 +6,7 @@
 
 import {
   addedField,
+  addedList,
   bytes,
   flag,
   list,
@@ -60,6 +61,8 @@ import {
   secretFields,
   secretId,
   settingJson,
+  shardPlace,
+  shards,
   uploadConditions,
   uploadFields,
   versioning,
@@ -109,8 +112,19 @@ export const commands = messages({
   floor: [2, { boot: u53, floor: u53 }],
   /** Invalidates the chunk IDs of a vanished node's process, so that its uncommitted chunks become garbage. */
   fence: [3, { boot: u53 }],
-  /** Adds a node to a chunk's holders. `guard` is a fresh chunk ID, by which the sender can void a late command. */
-  placed: [4, { guard: chunkId, chunk: chunkId, node: nodeName, replaces: holders }],
+  /** Lists a node's copy or shard. `guard` is a fresh chunk ID, by which the sender can void a late command. */
+  placed: [
+    4,
+    {
+      guard: chunkId,
+      chunk: chunkId,
+      node: nodeName,
+      replaces: holders,
+      shard: addedField(1, shardPlace),
+      /** The chunk's nodes that do not answer. No old file is dropped on the strength of theirs. */
+      down: addedList(2, holders),
+    },
+  ],
   /** Removes a batch of a finished or aborted upload's leftovers: its part rows, or its unused chunks. */
   "drop-manifest": [5, { upload: u53 }],
   "forget-completed": [6, { uploads: list(u53, DELETE_COUNT_MAX) }],
@@ -149,6 +163,7 @@ export const commands = messages({
       inline: addedField(4, inlineData),
       ...digested,
       ...dated,
+      shards,
     },
   ],
   delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX), ...release, ...relayed }],
@@ -163,14 +178,14 @@ export const commands = messages({
       conditions: uploadConditions,
     },
   ],
-  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied, ...digested }],
+  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied, ...digested, shards }],
   complete: [
     19,
     { ...ofUpload, parts: partList, etag, checksum, ...conditions, ...digested, ...dated },
   ],
   abort: [20, ofUpload],
   /** Raises the S3 metadata format. `readers` are the nodes that have confirmed that they can read it. */
-  upgrade: [21, { format: u8, readers: list(nodeName, 256) }],
+  upgrade: [21, { format: u8, readers: list(nodeName, 256), blockBytes: addedField(1, u32) }],
   /** Sets an object's ACL. With `ifStamp`, only the version that the sender examined is changed. */
   "set-acl": [
     22,
@@ -242,6 +257,14 @@ export const commands = messages({
   preset: [42, { name: bucketName, openings }],
   /** Writes users, groups and named policies, unless they have changed since the sender read `revision`. */
   identities: [43, { by: author, revision: u53, writes: identityWrites }],
+  /** Says whether standard chunks are coded, where the cluster has the members for that. */
+  "set-coding": [50, { isStandardCoded: flag }],
+  /** Sets a bucket's default storage class, and begins to give it to the bucket's versions. */
+  "set-class": [51, { ...inBucket, isReduced: flag }],
+  /** Goes on with the walk that marks chunks for a conversion. */
+  review: [52, {}],
+  /** Drops the old files of chunks whose wanted form is complete. */
+  tidy: [53, { chunks: list(chunkId, DELETE_COUNT_MAX) }],
   /** Replaces a bucket's notification rules, which are grouped by the webhook that they name. */
   "set-webhooks": [
     60,

@@ -12,6 +12,8 @@ import { parseStampId, rowKeys, stampId, upgradedRow, versionOf } from "./schema
 export const S3_FORMAT = 8;
 /** The first metadata format that has a role's wildcards and conditions, and an issuer's claim for groups and its name space. */
 export const ROLE_RULES_FORMAT = 8;
+/** The first metadata format that has shards and storage classes. */
+export const CODING_FORMAT = 8;
 /** The format of the previous release, which every member reads. */
 export const FLOOR_S3_FORMAT = 7;
 /** The first metadata format that has a garbage queue. */

@@ -202,8 +202,9 @@ export function putObject(
   const original = source && requireCopySource(change.rows, source);
   checkConditions(change.rows, command);
   const shared = source?.isShared === true ? original : null;
+  if (shared !== null) change.requireAsSafe(shared, isReduced);
   // Add the reference before removing the old version, which may be the copy's source.
-  if (shared === null) change.addChunk(chunk);
+  if (shared === null) change.addChunk(command, isReduced);
   else change.share(shared);
   const data = shared === null ? command.inline : inlineDataOf(change.rows, shared);
   if (data !== null) change.rows.put(rowKeys.inline(change.stamp), inlineRow.encode({ data }));

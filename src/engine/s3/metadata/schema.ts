@@ -5,10 +5,13 @@
  */
 
 import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../../paxos/cluster/version-jump.ts";
 import {
   addedField,
+  addedFlag,
+  addedList,
   bytes,
   type Field,
   fixed,
@@ -18,12 +21,21 @@ import {
   nullable,
   struct,
   text,
+  u8,
   u32,
   u53,
   WireReader,
 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { chunkId, DELETE_COUNT_MAX, hex } from "../../wire/s3-messages.ts";
+import {
+  CODES,
+  chunkOfFile,
+  isShardPlace,
+  SHARD_PLACES,
+  type ShardPlace,
+  shardPlaceOf,
+} from "./codes.ts";
 import { sealedSizeOf } from "./segments.ts";
 
 export const OBJECT_KEY_BYTES_MAX = 1_024;
@@ -68,15 +80,25 @@ export function parseStampId(id: string): number | null {
   return /^00[01][0-9a-f]{13}$/.test(id) ? Number.parseInt(id, 16) : null;
 }
 
-/** A chunk's ID, in hex: the boot number of the process that wrote it, then that process's counter. */
+/** A chunk's ID, in hex: the boot number of the process that wrote it, then that process's counter. A shard has one too (codes.ts). */
 export type ChunkId = string;
 export const chunkIdOf = (boot: number, counter: number): ChunkId =>
   stampId(boot) + stampId(counter);
 /** An ID that sorts before every chunk. */
 export const FIRST_CHUNK = chunkIdOf(0, 0);
 export const bootOf = (id: ChunkId): number => Number.parseInt(id.slice(0, 16), 16);
-export const counterOf = (id: ChunkId): number => Number.parseInt(id.slice(16), 16);
-export const chunkName = (id: ChunkId): string => `${stampText(bootOf(id))}/${counterOf(id)}`;
+export const counterOf = (id: ChunkId): number => Number.parseInt(chunkOfFile(id).slice(16), 16);
+
+/** Names a chunk as `BOOT/COUNTER`, and one of its shards with `.DATACOUNT.POSITION` behind that. */
+export function chunkName(id: ChunkId): string {
+  const place = shardPlaceOf(id);
+  const name = `${stampText(bootOf(id))}/${counterOf(id)}`;
+  return place === null ? name : `${name}.${place.dataCount}.${place.position}`;
+}
+
+/** Names a file of a chunk in a sentence. */
+export const fileText = (id: ChunkId): string =>
+  `the ${shardPlaceOf(id) === null ? "copy of" : "shard"} ${chunkName(id)}`;
 
 export const nodeName = text(32) as Field<string> as Field<NodeId>;
 export const objectKey = text(OBJECT_KEY_BYTES_MAX);
@@ -105,6 +127,8 @@ export const bucketRow = record("bucket", {
   versioning,
   isPublic: flag,
   lock: bucketLock,
+  /** Whether an object whose writer names no storage class gets REDUCED_REDUNDANCY. */
+  isReduced: addedFlag(7),
 });
 export type Bucket = ReturnType<typeof bucketRow.decode>;
 
@@ -218,16 +242,73 @@ export const completedRow = record("completed upload", {
   timeMs: u53,
 });
 
-export const chunkRow = record("chunk", { size: u53, holders });
+const placeFields = { dataCount: u8, position: u8 };
+/** Refuses to decode a shard that no code has. */
+const ofKnownCode = <T extends ShardPlace>(field: Field<T>): Field<T> => ({
+  write: field.write,
+  read(from, what) {
+    const place = field.read(from, what);
+    if (isShardPlace(place)) return place;
+    const text = `${what}: no code with ${place.dataCount} data shards has the position ${place.position}`;
+    throw new EngineError("FRAME_CORRUPT", text);
+  },
+});
+export const shardPlace = ofKnownCode(struct(placeFields));
+const shard = ofKnownCode(struct({ ...placeFields, node: nodeName }));
+export type Shard = ReturnType<typeof shard.read>;
+export const shards = addedList(11, list(shard, SHARD_PLACES.length));
+
+export const chunkRow = record("chunk", {
+  size: u53,
+  /** The nodes with a whole copy. */
+  holders,
+  shards,
+  /** Whether the chunk need survive only one lost disk. */
+  isReduced: addedFlag(12),
+  /** Whether the chunk is marked for a conversion to its wanted form (layout.ts). */
+  isUnconverted: addedFlag(13),
+});
 export type Chunk = ReturnType<typeof chunkRow.decode> & { readonly id: ChunkId };
-/** The chunks that one command freed or moved, each with the nodes that no longer need their copy. */
+/** A chunk that a writer has made durable, and that has no row yet. */
+export type WrittenChunk = Pick<Chunk, "id" | "size" | "holders" | "shards">;
+const freedFile = struct({ id: chunkId, size: u53, holders });
+export type FreedFile = ReturnType<typeof freedFile.read>;
+/** The copies and shards that one command freed or moved, each with the nodes that no longer need it. */
 export const garbageRow = record("garbage", {
-  chunks: list(struct({ id: chunkId, size: u53, holders }), 4 * DELETE_COUNT_MAX),
+  chunks: list(freedFile, 4 * DELETE_COUNT_MAX * (1 + SHARD_PLACES.length)),
 });
 /** How many references a chunk or a manifest has besides its first. No row means none. */
 export const sharesRow = record("shares", { count: u53 });
 
-const tally = struct({ count: u53, bytes: u53 });
+const tallyFields = { count: u53, bytes: u53 };
+const tally = struct(tallyFields);
+const rowKey = bytes(2 * OBJECT_KEY_BYTES_MAX);
+
+/** The row that allows shards. The leader needs `blockBytes` to know which chunks are too short for a code. */
+export const codingRow = record("erasure coding", { blockBytes: u32, isStandardCoded: flag });
+export type Coding = ReturnType<typeof codingRow.decode>;
+/** The number and size of the chunks that each code protects, and of those that await a conversion. */
+export const codingTotalsRow = record("erasure coding totals", {
+  codes: list(struct({ dataCount: u8, ...tallyFields }), CODES.length),
+  unconverted: tally,
+});
+export type CodingTotals = ReturnType<typeof codingTotalsRow.decode>;
+/** The walk over all chunks (review.ts): a digest of the rules that it applies, and its next key until it ends. */
+export const chunkReviewRow = record("review of chunks", {
+  basis: text(64),
+  from: nullable(rowKey),
+});
+/** The walk that gives a class to a bucket's versions from before `stamp`. */
+export const classChangeRow = record("change of class", {
+  isReduced: flag,
+  stamp: u53,
+  from: rowKey,
+  /** The version at `from`, if only some of its parts are done. */
+  partial: nullable(struct({ stamp: u53, doneCount: u32 })),
+  hasChanged: flag,
+});
+export type ClassChange = ReturnType<typeof classChangeRow.decode>;
+
 export const usageRow = record("usage", {
   /** The count and size of the bucket's current versions, without delete markers. */
   current: tally,
@@ -235,7 +316,7 @@ export const usageRow = record("usage", {
   parts: tally,
   quotaBytes: nullable(u53),
   /** Only the rows below this key are counted so far. Null once all are. */
-  countedTo: nullable(bytes(2 * OBJECT_KEY_BYTES_MAX)),
+  countedTo: nullable(rowKey),
 });
 export type Usage = ReturnType<typeof usageRow.decode>;
 
@@ -366,6 +447,9 @@ export const prefixes = {
   subscription: prefixOf("S"),
   listener: prefixOf("L"),
   identity: prefixOf("I"),
+  coding: prefixOf("K"),
+  unconverted: prefixOf("U"),
+  classChange: prefixOf("R"),
 } as const;
 
 /** Ends an object key inside a row key. Object keys contain no NUL, so the order is kept. */
@@ -408,6 +492,12 @@ export const rowKeys = {
   usage: (bucket: number) => concatBytes(prefixes.usage, u64be(bucket)),
   /** The key that marks a chunk as under-replicated. */
   owed: (id: ChunkId) => concatBytes(prefixes.owed, Uint8Array.fromHex(id)),
+  /** The key that marks a chunk for a conversion. */
+  unconverted: (id: ChunkId) => concatBytes(prefixes.unconverted, Uint8Array.fromHex(id)),
+  coding: () => prefixes.coding,
+  codingTotals: () => concatBytes(prefixes.coding, utf8("totals")),
+  chunkReview: () => concatBytes(prefixes.coding, utf8("review")),
+  classChange: (bucket: number) => concatBytes(prefixes.classChange, u64be(bucket)),
   garbage: (stamp: number) => concatBytes(prefixes.garbage, u64be(stamp)),
   /** The key of a node's position in the garbage queue. */
   collected: (node: NodeId) => concatBytes(prefixes.collected, utf8(node)),

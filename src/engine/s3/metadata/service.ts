@@ -35,13 +35,13 @@ import {
   tagObject,
 } from "./objects.ts";
 import { LeaderRefusal } from "./refusal.ts";
+import { advanceReview, beginClassChange, beginCoding } from "./review.ts";
 import { NO_VALUE, S3Rows } from "./rows.ts";
 import {
   type Bucket,
   bootRow,
   bucketRow,
-  COPY_COUNT,
-  chunkRow,
+  codingRow,
   keyRow,
   prefixes,
   presetRow,
@@ -143,6 +143,7 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
       const isKnown = command.format >= FIRST_RAISED_FORMAT && command.format <= S3_FORMAT;
       if (!isRead || !isKnown) throw new LeaderRefusal("PreconditionFailed");
       raiseFormat(rows, command.format);
+      if (command.blockBytes !== null) beginCoding(rows, command.blockBytes);
       return {};
     }
     case "boot": {
@@ -166,8 +167,22 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
       if (rows.has(rowKeys.gcHold())) rows.delete(rowKeys.gcHold());
       return {};
     case "placed":
-      place(change, command);
+      if (!isCommittable(rows, command.guard)) throw new LeaderRefusal("SessionOver");
+      change.chunks.place(command);
       return {};
+    case "tidy":
+      change.chunks.tidy(command.chunks);
+      return {};
+    case "review":
+      advanceReview(rows, change.chunks);
+      return {};
+    case "set-coding": {
+      const { coding } = change.chunks.rules;
+      if (coding === null) throw new LeaderRefusal("PreconditionFailed");
+      const { isStandardCoded } = command;
+      rows.put(rowKeys.coding(), codingRow.encode({ ...coding, isStandardCoded }));
+      return {};
+    }
     case "collected":
       advanceGcCursor(rows, change.members(), command);
       return {};
@@ -237,7 +252,14 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
       const key = rowKeys.bucket(command.bucket);
       if (rows.has(key)) throw new LeaderRefusal("BucketAlreadyOwnedByYou");
       const versioning = command.lock === null ? "" : "Enabled";
-      rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning }));
+      const bucket = {
+        ...command,
+        id: stamp,
+        createdMs: timeMs,
+        versioning,
+        isReduced: false,
+      } as const;
+      rows.put(key, bucketRow.encode(bucket));
       for (const setting of command.settings ?? []) configure(rows, stamp, setting);
       return {};
     }
@@ -272,6 +294,14 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
         trail.record({ op: "configure", detail: `versioning ${versioning}` });
       if (isPublic !== bucket.isPublic)
         trail.record({ op: "configure", detail: isPublic ? "public" : "not public" });
+      return {};
+    }
+    case "set-class": {
+      const { isReduced } = command;
+      if (change.chunks.rules.coding === null) throw new LeaderRefusal("PreconditionFailed");
+      rows.put(rowKeys.bucket(command.bucket), bucketRow.encode({ ...bucket, isReduced }));
+      beginClassChange(rows, bucket.id, { isReduced, stamp: change.stamp });
+      trail.record({ op: "configure", detail: `class ${isReduced ? "reduced" : "standard"}` });
       return {};
     }
     case "set-lock": {
@@ -363,21 +393,4 @@ function configure(
   const key = rowKeys.setting(bucket, name);
   if (setting.json === null) rows.delete(key);
   else rows.put(key, settingRow.encode({ json: setting.json }));
-}
-
-/** Lists a node as a chunk's holder. If the chunk has enough holders, one of `replaces` is removed. */
-function place(
-  change: MetadataTxn,
-  { guard, chunk: id, node, replaces }: CommandOf<"placed">,
-): void {
-  if (!isCommittable(change.rows, guard)) throw new LeaderRefusal("SessionOver");
-  const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);
-  if (chunk === null || chunk.holders.includes(node)) return;
-  const isComplete = chunk.holders.length >= COPY_COUNT;
-  const leaving = isComplete ? chunk.holders.find((each) => replaces.includes(each)) : null;
-  if (leaving === undefined) return;
-  const holders = [...chunk.holders.filter((each) => each !== leaving), node];
-  if (leaving !== null) change.garbage.push({ id, size: chunk.size, holders: [leaving] });
-  change.settleOwed(id);
-  change.putChunk({ id, size: chunk.size, holders });
 }

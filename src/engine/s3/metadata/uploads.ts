@@ -66,10 +66,12 @@ export function putPart(change: MetadataTxn, command: CommandOf<"part">): void {
   const { rows, timeMs } = change;
   const { chunk, source } = command;
   const upload = openUpload(change, command);
-  if (source !== null) requireCopySource(rows, source);
+  const original = source && requireCopySource(rows, source);
+  if (original !== null && source?.isShared === true)
+    change.requireAsSafe(original, upload.isReduced);
   // The chunks of a version never change, so the source still has the one that the sender saw.
   if (source?.isShared === true) change.share({ chunk: chunk?.id ?? null, manifest: null });
-  else change.addChunk(chunk);
+  else change.addChunk(command, upload.isReduced);
   const key = rowKeys.part(command.upload, command.number);
   const replaced = rows.get(key, partRow);
   if (replaced !== null) {

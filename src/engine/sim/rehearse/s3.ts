@@ -2,8 +2,8 @@
  * S3 in a rehearsal: a new object for each write, in a bucket of its own, and the chunks of all buckets.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { chunkAt } from "../../s3/chunks/chunk-rows.ts";
 import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
+import { chunkAt } from "../../s3/metadata/chunk-table.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import {

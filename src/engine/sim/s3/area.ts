@@ -29,6 +29,7 @@ import { withFoldedTrace } from "../world/fold.ts";
 import { delayText } from "../world/trace.ts";
 import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
+import { runErasureSeed } from "./erasure-seed.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
 import { failureCodeOf, outcomeText, type SimS3Request } from "./replies.ts";
 import { runS3Seed } from "./seed.ts";
@@ -584,6 +585,14 @@ export const s3AreaSpec: Parameters<typeof defineArea<S3Sim>>[0] = {
 };
 
 export const s3Area: Area = defineArea(s3AreaSpec);
+
+export const erasureArea: Area = {
+  ...s3Area,
+  name: "erasure",
+  summary: "the same service; its seeds store objects as shards, and convert them",
+  example: "world erasure nodes=3",
+  runSeed: runErasureSeed,
+};
 
 export const expiryArea: Area = {
   ...s3Area,

@@ -3,14 +3,25 @@
  *   S-refs     the chunk rows are exactly the chunks that objects, parts and manifests name, and
  *              each chunk and manifest counts its references; the same for the rows of inline data
  *   S-usage    the running counts of the bucket are what its rows add up to
- *   S-copies   a committed chunk lists at least two holders
- *   S-holders  a listed holder has the whole chunk on disk, unless a fault was injected there
+ *   S-holders  a listed holder has its whole copy or shard on disk, unless a fault was injected there
  *   S-queue    a node has no copy of a freed chunk whose row of the queue it has reported as collected
+ * `layout-checks.ts` has those of each chunk's layout.
  * And once the faults have ended and the operator's commands have run:
- *   S-clean    every chunk has all its copies, intact, and the disks hold nothing else
+ *   S-clean    every chunk has all files of its wanted form, intact, and the disks hold nothing else
  */
 import type { NodeId } from "../../base/ids.ts";
+import { NO_TOPOLOGY } from "../../base/zones.ts";
+import { fileOf } from "../../s3/chunks/blocks.ts";
+import { codingIn, layoutRulesIn } from "../../s3/metadata/chunk-table.ts";
+import {
+  chunkOfFile,
+  codeName,
+  possibleFilesOf,
+  shardCountOf,
+  shardIdOf,
+} from "../../s3/metadata/codes.ts";
 import { gcCursorOf } from "../../s3/metadata/garbage.ts";
+import { filesOn, formsOf, isFileListed, nodesOf, wantedForm } from "../../s3/metadata/layout.ts";
 import { manifestRow } from "../../s3/metadata/manifest.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import {
@@ -33,6 +44,7 @@ import { countNextRows, INITIAL_USAGE, usageOf } from "../../s3/metadata/usage.t
 import type { ByteTree } from "../../store/tree.ts";
 import type { SimFiles } from "../host/files.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
+import { checkClasses, checkDecoding, checkLayout, checkTotals } from "./layout-checks.ts";
 
 const FREED_COUNT_MAX = 32;
 
@@ -90,6 +102,8 @@ function isUsageRight(rows: S3Rows): boolean {
 export class S3Checkers {
   /** The chunks as of the newest version that any node has known to be chosen. */
   chunks: readonly Chunk[] = [];
+  /** The zones, in a run that never changes them. */
+  places = NO_TOPOLOGY;
   private readonly cluster: S3Cluster;
   private version = 0;
   /** The copies of deleted chunks that the garbage queue has listed most recently. */
@@ -114,17 +128,21 @@ export class S3Checkers {
     const haveDisksChanged = this.readDisks();
     if (rows === null) return haveDisksChanged ? (this.checkHolders() ?? this.checkFreed()) : null;
     this.version = rows.version;
+    const before = new Map(this.chunks.map((chunk) => [chunk.id, chunk]));
     this.chunks = liveChunks(rows);
     const fault = checkReferences(rows);
     if (fault !== null) return `S-refs version ${rows.version} ${fault}`;
     if (!isUsageRight(rows)) return `S-usage the counts of version ${rows.version} are wrong`;
-    const thin = this.chunks.find(
-      ({ holders }) => holders.length < Math.min(2, cluster.ids.length),
-    );
-    if (thin !== undefined)
-      return `S-copies ${chunkName(thin.id)} is committed on ${thin.holders} alone`;
     this.readQueue(rows);
-    return this.checkHolders() ?? this.checkFreed();
+    const reshaped = this.chunks.filter(
+      ({ id, shards }) => shards.length > 0 && !Bun.deepEquals(shards, before.get(id)?.shards),
+    );
+    return (
+      this.checkLayouts(rows, before) ??
+      this.checkHolders() ??
+      this.checkShards(reshaped) ??
+      this.checkFreed()
+    );
   }
 
   checkQueueIsEmpty(): string | null {
@@ -135,15 +153,22 @@ export class S3Checkers {
   checkClean(): string | null {
     const { cluster } = this;
     const { ids } = cluster;
+    const rows = cluster.rowsAt(cluster.newest());
     for (const chunk of this.chunks) {
-      const intact = chunk.holders.filter((id) => cluster.chunksAt(id).isIntact(chunk));
-      if (intact.length !== Math.min(COPY_COUNT, ids.length))
+      const wanted = rows && wantedForm(layoutRulesIn(rows), chunk);
+      if (formsOf(chunk).some((form) => form !== wanted))
+        return `S-clean ${chunkName(chunk.id)} has ${formsOf(chunk).map(codeName)}, and should have ${codeName(wanted)}`;
+      const intact = nodesOf(chunk).filter((node) =>
+        filesOn(chunk, node).every((id) => this.isIntact(chunk, id, node)),
+      );
+      const wantedCount = wanted === null ? Math.min(COPY_COUNT, ids.length) : shardCountOf(wanted);
+      if (intact.length !== wantedCount)
         return `S-clean ${chunkName(chunk.id)} is intact on ${intact} only`;
     }
     for (const node of ids) {
       const stored = cluster.chunksAt(node);
       for (const id of stored.ids())
-        if (!this.chunks.some((chunk) => chunk.id === id && chunk.holders.includes(node)))
+        if (!this.chunks.some((chunk) => isFileListed(chunk, id, node)))
           return `S-clean ${node} still has ${chunkName(id)}`;
       for (const draft of stored.drafts()) return `S-clean ${node} still has the draft ${draft}`;
     }
@@ -151,7 +176,10 @@ export class S3Checkers {
   }
 
   wasHarmed({ id }: Pick<Chunk, "id">): boolean {
-    return this.cluster.ids.some((node) => this.harmed.has(`${node}/${id}`));
+    const files = possibleFilesOf(id);
+    return this.cluster.ids.some((node) =>
+      files.some((file) => this.harmed.has(`${node}/${file}`)),
+    );
   }
 
   /** Flips a bit of one block on a node's disk, or removes the copy if `index` is null. */
@@ -172,7 +200,7 @@ export class S3Checkers {
       const stamp = keyParts.number(key);
       this.queuedBelow = stamp + 1;
       for (const { id, holders } of garbageRow.decode(value).chunks)
-        for (const node of rows.has(rowKeys.chunk(id)) ? [] : holders)
+        for (const node of rows.has(rowKeys.chunk(chunkOfFile(id))) ? [] : holders)
           this.freed.push({ node, id, stamp, isCollected: false });
     }
     this.freed.splice(0, this.freed.length - FREED_COUNT_MAX);
@@ -208,15 +236,43 @@ export class S3Checkers {
     return hasChanged;
   }
 
+  private checkLayouts(rows: S3Rows, before: ReadonlyMap<ChunkId, Chunk>): string | null {
+    for (const chunk of this.chunks) {
+      const fault = checkLayout(chunk, before.get(chunk.id), this.cluster.ids.length, this.places);
+      if (fault !== null) return fault;
+    }
+    return codingIn(rows) && (checkClasses(rows) ?? checkTotals(rows, this.chunks));
+  }
+
   private checkHolders(): string | null {
     for (const chunk of this.chunks)
-      for (const node of chunk.holders) {
-        const intact = this.disks.get(node)?.intact;
-        if (intact?.has(chunk.id) || this.harmed.has(`${node}/${chunk.id}`)) continue;
-        if (!this.cluster.chunksAt(node).isIntact(chunk))
-          return `S-holders ${node} is listed for ${chunkName(chunk.id)} and has no intact copy`;
-        intact?.add(chunk.id);
-      }
+      for (const node of nodesOf(chunk))
+        for (const id of filesOn(chunk, node)) {
+          const intact = this.disks.get(node)?.intact;
+          if (intact?.has(id) || this.harmed.has(`${node}/${id}`)) continue;
+          if (!this.isIntact(chunk, id, node))
+            return `S-holders ${node} is listed for ${chunkName(id)} and has no intact copy`;
+          intact?.add(id);
+        }
     return null;
+  }
+
+  private checkShards(chunks: readonly Chunk[]): string | null {
+    const { cluster, harmed } = this;
+    for (const chunk of chunks) {
+      const fault = checkDecoding(chunk, cluster.settings.blockBytes, (shard) => {
+        const id = shardIdOf(chunk.id, shard);
+        return harmed.has(`${shard.node}/${id}`)
+          ? null
+          : cluster.chunksAt(shard.node).contentOf(id);
+      });
+      if (fault !== null) return fault;
+    }
+    return null;
+  }
+
+  private isIntact(chunk: Chunk, id: ChunkId, node: NodeId): boolean {
+    const { cluster } = this;
+    return cluster.chunksAt(node).isIntact(fileOf(chunk, id, cluster.settings.blockBytes));
   }
 }

@@ -20,6 +20,7 @@ import { awaitFreshness, type Consistency, commit } from "../../s3/chunks/deps.t
 import type { S3Node } from "../../s3/chunks/node.ts";
 import { chunkSpans, readManifestParts } from "../../s3/chunks/transfer/reader.ts";
 import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
+import { CODING_FORMAT } from "../../s3/metadata/format.ts";
 import { listObjects } from "../../s3/metadata/listing.ts";
 import { PartList } from "../../s3/metadata/manifest.ts";
 import { findVersion, inlineDataOf } from "../../s3/metadata/objects.ts";
@@ -33,12 +34,19 @@ import {
   rowKeys,
   type S3Part,
   stampText,
+  uploadRow,
   versionOf,
 } from "../../s3/metadata/schema.ts";
 import type { CommitResult } from "../../s3/metadata/service.ts";
 import { noting, taskWaits, unstartedNote } from "../waiting/follow.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
-import { bucketRef, bucketsIn, isAuditedBucket, NO_ATTRIBUTES } from "./command-parts.ts";
+import {
+  bucketRef,
+  bucketsIn,
+  isAuditedBucket,
+  isReducedBucket,
+  NO_ATTRIBUTES,
+} from "./command-parts.ts";
 import { KeyHistories, type KeyHistory, type ObjectWrite } from "./histories.ts";
 import {
   CONNECTION_REFUSED,
@@ -52,7 +60,14 @@ import {
 } from "./replies.ts";
 import { simHostOf, withMover, writeObjectData } from "./transfers.ts";
 
-type Data = Pick<CommandOf<"put">, "chunk" | "inline" | "digests">;
+type Data = Pick<CommandOf<"put">, "chunk" | "shards" | "inline" | "digests">;
+/** How a body is sent. `cut` is the number of bytes after which its client hangs up. */
+type Sending = {
+  readonly cut?: number | null;
+  readonly isReduced?: boolean;
+  readonly isLengthKnown?: boolean;
+  readonly inlineBytesMax?: number;
+};
 
 const ENCRYPTED = "encrypted, and a world has no key";
 const LISTED_COUNT_MAX = 50;
@@ -90,28 +105,28 @@ export class S3Clients {
     via: NodeId,
     key: string,
     size: number,
-    how: { cut?: number | null; isOnce?: boolean; onCommit?(data: Data): void } = {},
+    how: Sending & { isOnce?: boolean; onCommit?(data: Data): void } = {},
   ): SimS3Request {
-    const { cut = null, isOnce = false } = how;
+    const { isOnce = false } = how;
     const history = this.histories.of(key);
     history.isMixed ||= !isOnce;
     const ifNoneMatch = isOnce ? "*" : null;
     const write = this.histories.sent(key);
-    const request = this.request(via, `put ${this.nameOf(key)}`, (table) =>
-      this.store(
+    const request = this.request(via, `put ${this.nameOf(key)}`, (table) => {
+      const isReduced = how.isReduced ?? isReducedBucket(table, this.bucket);
+      return this.store(
         table,
         size,
-        cut,
+        { ...how, isReduced, inlineBytesMax: table.inlineBytesMax() },
         (etag, data) => {
           write.content = etag;
           how.onCommit?.(data);
-          const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES };
+          const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES, isReduced };
           return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
         },
         (done) => this.written(write, key, done, isOnce),
-        table.inlineBytesMax(),
-      ),
-    );
+      );
+    });
     write.request = request;
     return request;
   }
@@ -124,6 +139,7 @@ export class S3Clients {
         kind: "begin",
         conditions: null,
         ...named,
+        isReduced: isReducedBucket(table, bucket),
         algorithm: "",
         isFullObject: false,
       });
@@ -138,8 +154,8 @@ export class S3Clients {
       this.store(
         table,
         size,
-        null,
-        (etag, { chunk, digests }) => {
+        { isReduced: this.isUploadReduced(table, key, upload) },
+        (etag, { chunk, shards, digests }) => {
           return {
             kind: "part",
             ...bucketRef(table, this.bucket),
@@ -149,6 +165,7 @@ export class S3Clients {
             etag,
             checksum: null,
             chunk,
+            shards,
             source: null,
             digests,
           };
@@ -182,6 +199,16 @@ export class S3Clients {
         yield* table.commit({ kind: "count", ...bucketRef(table, bucket) }),
         "200",
       );
+    });
+  }
+
+  /** Sets the bucket's storage class, which its objects then get too. */
+  setClass(via: NodeId, isReduced: boolean): SimS3Request {
+    const { bucket } = this;
+    return this.operate(via, `class ${bucket}`, function* (table) {
+      yield* table.upgrader.require(CODING_FORMAT);
+      const command = { kind: "set-class", ...bucketRef(table, bucket), isReduced } as const;
+      return commitReply(yield* table.commit(command), "200");
     });
   }
 
@@ -317,6 +344,12 @@ export class S3Clients {
     this.histories.written(key, stamp, isOnce);
   }
 
+  private isUploadReduced({ deps }: S3Node, key: string, upload: number): boolean {
+    const uploadIn = (rows: S3Rows) =>
+      rows.get(rowKeys.upload(bucketOf(rows, this.bucket).id, key, upload), uploadRow);
+    return deps.read(uploadIn)?.isReduced === true;
+  }
+
   /** Sends a linearizable metadata read. `itemsIn` returns null if the key does not exist. */
   private read(
     via: NodeId,
@@ -390,7 +423,14 @@ export class S3Clients {
       isShared: true,
       keepsTags: true,
     };
-    const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES, etag, source };
+    const named = {
+      ...bucketRef(table, this.bucket),
+      key,
+      ...NO_ATTRIBUTES,
+      etag,
+      source,
+      isReduced: isReducedBucket(table, this.bucket),
+    };
     const upload = this.uploads.get(key) ?? 0;
     const done = yield* table.commit(
       number === null
@@ -416,10 +456,9 @@ export class S3Clients {
   private *store(
     table: S3Node,
     size: number,
-    cut: number | null,
+    { cut = null, isReduced = false, isLengthKnown = true, inlineBytesMax = 0 }: Sending,
     command: (etag: string, data: Data) => S3Command,
     stored: (done: CommitResult) => void,
-    inlineBytesMax = 0,
   ): Task<S3Reply> {
     const etag = `w${this.bodies.size + 1}`;
     const body = nextBytes(prng(this.bodies.size), size);
@@ -434,9 +473,14 @@ export class S3Clients {
       const chunk =
         sent.length === 0
           ? null
-          : yield* writeObjectData(table, pending, sent, sent.length === size, this.chunkIds);
+          : yield* writeObjectData(table, pending, sent, sent.length === size, this.chunkIds, {
+              size: isLengthKnown ? size : 0,
+              isReduced,
+            });
       if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
-      const done = yield* pending.commit(chunk, () => command(etag, { chunk, inline, digests }));
+      const done = yield* pending.commit(chunk, () =>
+        command(etag, { chunk, shards: chunk?.shards ?? [], inline, digests }),
+      );
       if (done.error === "") stored(done);
       if (done.error === "" && table.deps.read(({ version }) => version) < versionOf(done.stamp))
         this.first.violation ??= `S-own ${table.deps.self} answered before its replica had the write`;

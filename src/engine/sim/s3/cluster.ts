@@ -9,9 +9,17 @@ import { sleep } from "../../host/host.ts";
 import { entryCountOf } from "../../log/format/entry.ts";
 import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { decodeDated } from "../../s3/metadata/dated.ts";
-import { FLOOR_S3_FORMAT, FORMAT_KEY } from "../../s3/metadata/format.ts";
+import { CODING_FORMAT, FLOOR_S3_FORMAT, FORMAT_KEY } from "../../s3/metadata/format.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
-import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../s3/metadata/schema.ts";
+import {
+  type Bucket,
+  bucketRow,
+  type Coding,
+  chunkName,
+  codingRow,
+  rowKeys,
+  stampText,
+} from "../../s3/metadata/schema.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { HostWorld } from "../host/world.ts";
 import { batchText } from "../paxos/batch-text.ts";
@@ -29,10 +37,11 @@ const READY_MS = 20_000;
 const QUIET_MS = 100;
 
 /** Either a cluster that has other services too, or the options of a new one. */
-export type S3ClusterOptions = { readonly settings: Partial<S3Settings> } & (
-  | Omit<PaxosWorldOptions, "recording">
-  | { readonly paxos: PaxosCluster }
-);
+export type S3ClusterOptions = {
+  readonly settings: Partial<S3Settings>;
+  /** With this, the cluster begins with the format that has shards. */
+  readonly coding?: Pick<Coding, "isStandardCoded"> | undefined;
+} & (Omit<PaxosWorldOptions, "recording"> | { readonly paxos: PaxosCluster });
 
 export class S3Cluster {
   readonly world: HostWorld<NodeRequest, Answer>;
@@ -47,14 +56,19 @@ export class S3Cluster {
   laneDelayMs = (): number => 0;
   webhooksOf = (_host: SimS3Host): SimS3Host["webhooks"] => new Map();
 
-  constructor({ settings, ...options }: S3ClusterOptions) {
+  constructor({ settings, coding, ...options }: S3ClusterOptions) {
     const paxos =
       "paxos" in options
         ? options.paxos
         : new PaxosCluster({ ...options, recording: false, describe: describeS3 });
     this.settings = { ...DEFAULT_SETTINGS, inlineBytes: 0, ...settings };
     this.paxos = paxos;
-    paxos.foundingOps.push({ op: "put", key: FORMAT_KEY, value: Uint8Array.of(FLOOR_S3_FORMAT) });
+    const format = coding === undefined ? FLOOR_S3_FORMAT : CODING_FORMAT;
+    paxos.foundingOps.push({ op: "put", key: FORMAT_KEY, value: Uint8Array.of(format) });
+    if (coding !== undefined) {
+      const value = codingRow.encode({ ...coding, blockBytes: this.settings.blockBytes });
+      paxos.foundingOps.push({ op: "put", key: rowKeys.coding(), value });
+    }
     this.ids = paxos.nodeIds;
     this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
       const replica = paxos.coreOf(host.self);

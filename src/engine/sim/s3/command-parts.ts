@@ -17,6 +17,7 @@ export const NO_ATTRIBUTES = {
   encryption: null,
   source: null,
   inline: null,
+  shards: [],
   digests: null,
   retention: null,
   isHeld: null,
@@ -33,6 +34,9 @@ export const EMPTY_OBJECT = {
 
 export const isAuditedBucket = ({ deps }: S3Node, bucket: string): boolean =>
   deps.read((rows) => auditOf(rows, bucketOf(rows, bucket).id)) !== null;
+
+export const isReducedBucket = ({ deps }: S3Node, bucket: string): boolean =>
+  deps.read((rows) => bucketOf(rows, bucket)).isReduced;
 
 export const bucketsIn = (rows: S3Rows): string[] =>
   Array.from(rows.scan(prefixes.bucket), ({ key }) => keyParts.name(key));

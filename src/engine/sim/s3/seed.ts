@@ -8,6 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { S3Settings } from "../../s3/chunks/deps.ts";
+import { filesOn, nodesOf } from "../../s3/metadata/layout.ts";
 import { COPY_COUNT } from "../../s3/metadata/schema.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
@@ -16,12 +17,13 @@ import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import type { Frame } from "../world/network.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
+import type { S3ClusterOptions } from "./cluster.ts";
 import { failureCodeOf, outcomeText, type SimS3Request } from "./replies.ts";
 import { S3Sim } from "./simulation.ts";
 
 const EVENTS_MAX = 4_000;
 const BLOCK_BYTES = 16;
-const KEYS = ["k1", "k2", "k3", "k4"];
+export const S3_SEED_KEYS = ["k1", "k2", "k3", "k4"];
 /** The time to settle exceeds a link's timeout, so that every request in flight has ended. */
 const SETTLE_MS = 12_000;
 const READY_MS = 60_000;
@@ -31,10 +33,32 @@ const AGEING_ROUNDS = 8;
 export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5333_5333);
   const drawnCount = pickRandom(rng, [3, 4, 4, 5]);
+  const sim = randomS3Sim(seed, rng, how.nodeCount ?? drawnCount);
+  const { world, cluster } = sim;
+  const begin = (): SeedPart => {
+    const part = s3SeedPart(sim, rng, new Swarm(seed));
+    const zones = zonesOfSeed(seed);
+    if (zones !== null)
+      cluster.run(cluster.newest(), function* ({ deps }) {
+        yield* deps.ask(assignZonesRequest(cluster.ids, zones));
+      });
+    return part;
+  };
+  return runSeed(world, how, { seed, rng, events: EVENTS_MAX, driftMax: 50, begin });
+}
+
+/** Makes a cluster with random settings, disks and links. */
+export function randomS3Sim(
+  seed: number,
+  rng: Prng,
+  nodeCount: number,
+  coding?: S3ClusterOptions["coding"],
+): S3Sim {
   const flushMs = [0, pickRandom(rng, [1, 8, 40])] as const;
   const sim = new S3Sim({
     seed,
-    nodeCount: how.nodeCount ?? drawnCount,
+    nodeCount,
+    coding,
     flushMs,
     keep: "random",
     settings: randomS3Settings(rng),
@@ -50,16 +74,7 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   for (const from of cluster.ids)
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
   for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
-  const begin = (): SeedPart => {
-    const part = s3SeedPart(sim, rng, new Swarm(seed));
-    const zones = zonesOfSeed(seed);
-    if (zones !== null)
-      cluster.run(cluster.newest(), function* ({ deps }) {
-        yield* deps.ask(assignZonesRequest(cluster.ids, zones));
-      });
-    return part;
-  };
-  return runSeed(world, how, { seed, rng, events: EVENTS_MAX, driftMax: 50, begin });
+  return sim;
 }
 
 export const randomS3Settings = (rng: Prng): Partial<S3Settings> => ({
@@ -69,8 +84,11 @@ export const randomS3Settings = (rng: Prng): Partial<S3Settings> => ({
   scrubPeriodMs: pickRandom(rng, [3_000, SCRUB_PERIOD_MS, SCRUB_PERIOD_MS]),
 });
 
+/** Waits for background work after the faults have ended, and returns what is wrong. */
+type Settle = () => string | null;
+
 /** Starts the nodes, creates the bucket, and returns the S3 clients and faults of a seed run. */
-export function s3SeedPart(sim: S3Sim, rng: Prng, swarm: Swarm): SeedPart {
+export function s3SeedPart(sim: S3Sim, rng: Prng, swarm: Swarm, settle?: Settle): SeedPart {
   sim.cluster.begin();
   const laneMs = pickRandom(rng, [0, 2, 40]);
   if (laneMs > 0) sim.cluster.laneDelayMs = () => nextBelow(rng, laneMs + 1);
@@ -79,7 +97,7 @@ export function s3SeedPart(sim: S3Sim, rng: Prng, swarm: Swarm): SeedPart {
     age: () => age(sim, rng),
     act: () => actions.act(),
     strike: (id) => actions.strike(id),
-    recover: () => recover(sim, nextChance(rng, 0.5)),
+    recover: () => recover(sim, nextChance(rng, 0.5), settle),
   };
 }
 
@@ -90,9 +108,11 @@ function age(sim: S3Sim, rng: Prng): void {
   const full = anyNode();
   for (let left = AGEING_ROUNDS; left > 0; left--) {
     cluster.setFull(full, left % 2 === 0);
-    sim.wait(KEYS.map((key) => clients.remove(anyNode(), key)));
+    sim.wait(S3_SEED_KEYS.map((key) => clients.remove(anyNode(), key)));
     sim.wait([sim.round(anyNode())]);
-    sim.wait(KEYS.map((key) => clients.put(anyNode(), key, nextBelow(rng, 5 * BLOCK_BYTES))));
+    sim.wait(
+      S3_SEED_KEYS.map((key) => clients.put(anyNode(), key, nextBelow(rng, 5 * BLOCK_BYTES))),
+    );
   }
 }
 
@@ -118,7 +138,7 @@ class Actions {
       [2, (id, key) => clients.put(id, key, 4 * BLOCK_BYTES, { cut: nextBelow(rng, 64) })],
       [10, (id, key) => clients.get(id, key, nextChance(rng, 0.2))],
       [2, (id, key) => clients.remove(id, key)],
-      [5, (id, key) => clients.copy(id, pickRandom(rng, KEYS), key)],
+      [5, (id, key) => clients.copy(id, pickRandom(rng, S3_SEED_KEYS), key)],
       [0.5, (id) => clients.count(id)],
       [2, () => this.race(size())],
       [5, (id) => this.upload(id, size())],
@@ -148,12 +168,12 @@ class Actions {
   }
 
   strike(id: NodeId): void {
-    pickRandom(this.rng, this.faults)(id, pickRandom(this.rng, KEYS));
+    pickRandom(this.rng, this.faults)(id, pickRandom(this.rng, S3_SEED_KEYS));
   }
 
   act(): void {
     const { rng, sim } = this;
-    pickRandom(rng, this.weighted)(pickRandom(rng, sim.cluster.ids), pickRandom(rng, KEYS));
+    pickRandom(rng, this.weighted)(pickRandom(rng, sim.cluster.ids), pickRandom(rng, S3_SEED_KEYS));
   }
 
   private collect(id: NodeId, isStale: boolean): SimS3Request {
@@ -173,21 +193,27 @@ class Actions {
     const step = clients.uploads.has(key) ? nextBelow(rng, 8) : 0;
     if (step === 0) clients.begin(id, key);
     else if (step === 1) clients.abort(id, key);
-    else if (step === 2) clients.copy(id, pickRandom(rng, KEYS), key, 1 + nextBelow(rng, 2));
+    else if (step === 2)
+      clients.copy(id, pickRandom(rng, S3_SEED_KEYS), key, 1 + nextBelow(rng, 2));
     else clients.part(id, key, 1 + nextBelow(rng, 2), size);
     if (step >= 6) clients.complete(pickRandom(rng, cluster.ids), key);
     if (step === 1 || step >= 6) clients.uploads.delete(key);
   }
 
-  /** Damages at most one copy of a chunk, so that an intact one always remains. */
+  /** Damages at most one file of a chunk, so that enough intact ones always remain. */
   private harm(): void {
     const { rng } = this;
     const { checkers } = this.sim;
     const chunks = checkers.chunks.filter((chunk) => !checkers.wasHarmed(chunk));
     if (chunks.length === 0) return;
-    const { id, holders, size } = pickRandom(rng, chunks);
-    const index = nextChance(rng, 0.3) ? null : nextBelow(rng, Math.ceil(size / BLOCK_BYTES));
-    checkers.damageCopy(pickRandom(rng, holders), id, index);
+    const chunk = pickRandom(rng, chunks);
+    const blockCount = Math.ceil(chunk.size / BLOCK_BYTES / (chunk.shards[0]?.dataCount ?? 1));
+    const index = nextChance(rng, 0.3) ? null : nextBelow(rng, blockCount);
+    const files = nodesOf(chunk).flatMap((node) =>
+      filesOn(chunk, node).map((id) => ({ node, id })),
+    );
+    const { node, id } = pickRandom(rng, files);
+    checkers.damageCopy(node, id, index);
   }
 
   private crash(id: NodeId): void {
@@ -238,7 +264,9 @@ class Actions {
   private delayCommand(id: NodeId, size: number): void {
     const { sim, rng } = this;
     const { world, cluster } = sim;
-    const frames = this.intercept(id, 500, () => sim.clients.put(id, pickRandom(rng, KEYS), size));
+    const frames = this.intercept(id, 500, () =>
+      sim.clients.put(id, pickRandom(rng, S3_SEED_KEYS), size),
+    );
     if (frames.length > 0) {
       runFor(world, 5_500);
       sim.wait([sim.expire(id)]);
@@ -256,9 +284,9 @@ class Actions {
     runFor(world, SETTLE_MS, () => cluster.ids.every((each) => cluster.isGateOpen(each)));
     const followers = cluster.ids.filter((each) => each !== cluster.leader());
     const id = pickRandom(rng, followers);
-    sim.wait(KEYS.map((key) => sim.clients.put(id, key, 2 * BLOCK_BYTES)));
-    const chunk = sim.checkers.chunks.find(({ holders }) => !holders.includes(id));
-    const victim = chunk?.holders.find((each) => followers.includes(each));
+    sim.wait(S3_SEED_KEYS.map((key) => sim.clients.put(id, key, 2 * BLOCK_BYTES)));
+    const chunk = sim.checkers.chunks.find((each) => !nodesOf(each).includes(id));
+    const victim = chunk && nodesOf(chunk).find((each) => followers.includes(each));
     if (victim === undefined) return;
     world.crashNode(victim);
     runFor(world, cluster.settings.goneAfterMs / 2);
@@ -286,7 +314,7 @@ class Actions {
 }
 
 /** Ends all faults. Returns what is wrong afterwards. With `byRounds`, the periodic collection must suffice. */
-function recover(sim: S3Sim, byRounds: boolean): string | null {
+function recover(sim: S3Sim, byRounds: boolean, settle?: Settle): string | null {
   const { world, cluster } = sim;
   const { ids } = cluster;
   healLinks(world);
@@ -299,6 +327,8 @@ function recover(sim: S3Sim, byRounds: boolean): string | null {
   runFor(world, SETTLE_MS);
   if (runFor(world, READY_MS, () => ids.every((id) => cluster.isGateOpen(id))) !== "met")
     return "S-live some gate stays shut after the faults have ended";
+  const unsettled = settle?.() ?? null;
+  if (unsettled !== null) return unsettled;
   // Rebalancing follows a scrub, and a chunk that is moving has a partial or an extra copy.
   const { rebalanceBytesPerSecond } = cluster.settings;
   Object.assign(cluster.settings, { rebalanceBytesPerSecond: 0 });

@@ -7,13 +7,14 @@ import { escapeLine, pluralized, sizeText } from "../../base/text.ts";
 import { readUsage, type UsagePage } from "../../s3/admin/usage.ts";
 import { emptyGcReport } from "../../s3/chunks/garbage/collector.ts";
 import { newRepairReport } from "../../s3/chunks/repair/repair.ts";
+import { CODING_FORMAT } from "../../s3/metadata/format.ts";
 import type { ChunkId } from "../../s3/metadata/schema.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
 import { S3Clients } from "./clients.ts";
 import { S3Cluster, type S3ClusterOptions } from "./cluster.ts";
 import { bucketsIn } from "./command-parts.ts";
-import { outcomeText, type SimS3Request } from "./replies.ts";
+import { commitReply, outcomeText, type SimS3Request } from "./replies.ts";
 
 /** The bucket to which the probes of `whatif` and `rehearse` write. */
 export const PROBE_BUCKET = "rehearsal";
@@ -107,6 +108,23 @@ export class S3Sim {
         ? table.collector.round(report, options)
         : table.collect(report, options, "round");
       return `${report.waiting.chunks} waiting, ${report.deleted.chunks} deleted`;
+    });
+  }
+
+  /** Says whether the cluster codes its standard class. */
+  setCoding(id: NodeId, isStandardCoded: boolean): SimS3Request {
+    return this.clients.operate(id, "coding", function* (table) {
+      yield* table.upgrader.require(CODING_FORMAT);
+      return commitReply(yield* table.commit({ kind: "set-coding", isStandardCoded }), "200");
+    });
+  }
+
+  /** Runs a node's part of the conversions now. */
+  convert(id: NodeId): SimS3Request {
+    return this.clients.operate(id, "convert", function* ({ converter }) {
+      yield* converter.review();
+      yield* converter.run();
+      return "200";
     });
   }
 

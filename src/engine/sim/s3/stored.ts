@@ -3,14 +3,20 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
-import { CHECKSUM_BYTES, isValidBlock, storedBytesOf } from "../../s3/chunks/blocks.ts";
+import {
+  blockBytesIn,
+  CHECKSUM_BYTES,
+  type ChunkRef,
+  fileBytesOf,
+  isValidBlock,
+} from "../../s3/chunks/blocks.ts";
 import {
   chunkPath,
   DAMAGED_FOLDER,
   DRAFTS_FOLDER,
   SEALED_FOLDER,
 } from "../../s3/chunks/storage/chunks.ts";
-import type { Chunk, ChunkId } from "../../s3/metadata/schema.ts";
+import type { ChunkId } from "../../s3/metadata/schema.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { SimFiles } from "../host/files.ts";
 import type { HostWorld } from "../host/world.ts";
@@ -50,7 +56,7 @@ export class StoredChunks {
   }
 
   /** Whether the store or one of these disks has a copy. It is read only if the node has marked it as damaged. */
-  hasUsable(chunk: Chunk, disks: readonly Pick<SimFiles, "size">[] = this.disks): boolean {
+  hasUsable(chunk: ChunkRef, disks: readonly Pick<SimFiles, "size">[] = this.disks): boolean {
     const { id } = chunk;
     if (this.disks[0].size(`${DAMAGED_FOLDER}/${id}`) > 0 && !this.isIntact(chunk)) return false;
     return (
@@ -68,14 +74,14 @@ export class StoredChunks {
     return content;
   }
 
-  isIntact(chunk: Chunk): boolean {
+  isIntact(chunk: ChunkRef): boolean {
     return this.disks.some((files) => {
       const content = this.contentOf(chunk.id, files);
-      const stride = this.blockBytes + CHECKSUM_BYTES;
+      const stride = this.strideOf(chunk.id);
       for (let at = 0; at < content.length; at += stride)
         if (!isValidBlock(chunk, at / stride, content.subarray(at, at + stride), this.blockBytes))
           return false;
-      return content.length === storedBytesOf(chunk.size, this.blockBytes);
+      return content.length === fileBytesOf(chunk, this.blockBytes);
     });
   }
 
@@ -83,7 +89,7 @@ export class StoredChunks {
   damageCopy(id: ChunkId, index: number | null, files = this.diskWith(id)): boolean {
     const key = Uint8Array.fromHex(id);
     const content = this.contentOf(id, files);
-    const at = (index ?? 0) * (this.blockBytes + CHECKSUM_BYTES);
+    const at = (index ?? 0) * this.strideOf(id);
     if (at >= content.length) return false;
     if (this.snap.get("small", key) !== undefined) {
       const value = content.with(at, (content[at] ?? 0) ^ 1);
@@ -95,6 +101,10 @@ export class StoredChunks {
     } else if (index === null) files.remove(chunkPath(id));
     else files.flip(chunkPath(id), at);
     return true;
+  }
+
+  private strideOf(id: ChunkId): number {
+    return blockBytesIn(id, this.blockBytes) + CHECKSUM_BYTES;
   }
 
   private diskWith(id: ChunkId): SimFiles {

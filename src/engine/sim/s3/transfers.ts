@@ -4,9 +4,9 @@
 
 import type { Task } from "../../host/task.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
-import type { PendingWrite } from "../../s3/chunks/pending.ts";
+import type { ExpectedChunk, PendingWrite } from "../../s3/chunks/pending.ts";
 import type { ChunkMover } from "../../s3/chunks/transfer/mover.ts";
-import type { Chunk, ChunkId } from "../../s3/metadata/schema.ts";
+import type { ChunkId, WrittenChunk } from "../../s3/metadata/schema.ts";
 import type { SimS3Host } from "./node.ts";
 
 export const simHostOf = ({ deps }: S3Node): SimS3Host => deps as SimS3Host;
@@ -28,12 +28,13 @@ export function* writeObjectData(
   data: Uint8Array,
   isWhole: boolean,
   openedIds?: Set<ChunkId>,
-): Task<Chunk | null> {
-  const opened = yield* pending.open();
+  expected: ExpectedChunk = { size: data.length, isReduced: false },
+): Task<WrittenChunk | null> {
+  const opened = yield* pending.open(expected);
   openedIds?.add(opened.id);
   return yield* withMover(table, data.length, function* (mover) {
     const writer = mover.openWriter(opened);
-    let chunk: Chunk | null = null;
+    let chunk: WrittenChunk | null = null;
     try {
       yield* writer.write(data);
       if (isWhole) chunk = yield* writer.finish();

@@ -1,8 +1,9 @@
 /**
  * S3 as a subject of `whatif`: the objects that clients wrote, garbage, and chunks that lack copies.
  */
-import { chunkAt } from "../../s3/chunks/chunk-rows.ts";
+
 import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
+import { chunkAt } from "../../s3/metadata/chunk-table.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import {

@@ -136,6 +136,7 @@ export function formFileSource(form: MultipartForm, checks: FormFileChecks): Bod
   const { min, max, checksum } = checks;
   return {
     algorithm: checksum?.algorithm ?? null,
+    length: null,
     plan: () => ({ kind: "form", ...form.rest(), checks }),
     async pipe(sink, algorithm) {
       const digested = await pipeAndHash(() => form.readFile(), sink, algorithm, max);

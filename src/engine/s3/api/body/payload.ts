@@ -34,6 +34,8 @@ export type Sink = (data: Uint8Array) => Promise<void> | void;
 export type BodySource = {
   /** The algorithm of the checksum that came with the data. */
   readonly algorithm: Algorithm | null;
+  /** The length of the data, or null if it was not announced. */
+  readonly length: number | null;
   /** Describes the source for a worker thread to read. Null if the data is small: the caller then uses `pipe`. */
   plan(): SourcePlan | null;
   pipe(sink: Sink, algorithm: Algorithm): Promise<BodyDigests>;

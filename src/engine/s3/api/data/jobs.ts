@@ -57,10 +57,12 @@ export async function storeBody(
   const { blockBytes } = path.mover.deps.settings;
   const size = source.kind === "object" ? null : client.bodyBytes;
   const shortBytes = blockBytes + SHORT_UPLOAD_COPIES * (size ?? Number.POSITIVE_INFINITY);
+  // An upload of shards fills a whole stripe where one of copies fills a block.
+  const stripeBytes = ((chunk.coded?.shards[0]?.dataCount ?? 1) - 1) * blockBytes;
   const transfer = budget.begin({
     size,
-    placeBytes: Math.min(PLACE_BLOCKS * blockBytes, shortBytes),
-    seatBytes: SEAT_BLOCKS * blockBytes,
+    placeBytes: Math.min(PLACE_BLOCKS * blockBytes + stripeBytes, shortBytes),
+    seatBytes: SEAT_BLOCKS * blockBytes + stripeBytes,
     canResume: false,
     evict: () => client.refuse(slowDown()),
   });
@@ -122,6 +124,7 @@ function readerInTurns(
 
 const copyOf = (next: PieceReader, bytesMax: number): BodySource => ({
   algorithm: null,
+  length: null,
   plan: () => null,
   pipe: (sink, used) => pipeAndHash(next, sink, used, bytesMax),
 });

@@ -11,7 +11,14 @@ import type { LocatedVersion } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { S3Command } from "../../metadata/commands.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
-import { type Checksum, type Chunk, type Digest, isInline } from "../../metadata/schema.ts";
+import {
+  type Checksum,
+  type Digest,
+  isInline,
+  type Shard,
+  type WrittenChunk,
+} from "../../metadata/schema.ts";
+import { sealedSizeOf } from "../../metadata/segments.ts";
 import type { CommitResult } from "../../metadata/service.ts";
 import { usageOf, usedBytesOf } from "../../metadata/usage.ts";
 import type { Algorithm } from "../body/checksums.ts";
@@ -41,7 +48,12 @@ export type ObjectSums = { readonly etag: string; readonly checksum: Checksum | 
 export type StoredObject = ObjectSums & { readonly size: number; readonly done: CommitResult };
 
 /** Where an uploaded body is stored: in a `chunk` or `inline`. Only an audited bucket needs `digests`. */
-type Data = { chunk: Chunk | null; inline: Uint8Array | null; digests: Digest[] | null };
+type Data = {
+  chunk: WrittenChunk | null;
+  shards: readonly Shard[];
+  inline: Uint8Array | null;
+  digests: Digest[] | null;
+};
 
 type Storing = {
   /** The algorithm of the checksum that the client asked for. */
@@ -49,6 +61,7 @@ type Storing = {
   readonly dataKey: DataKey | null;
   /** Whether the data is a part of a multipart upload, which is never stored inline. */
   readonly isPart: boolean;
+  readonly isReduced: boolean;
   command(data: Data, summary: ObjectSums): S3Command;
 };
 
@@ -56,7 +69,7 @@ type Storing = {
 export async function storeData(
   call: S3Call,
   source: BodySource,
-  { algorithm, dataKey, isPart, command }: Storing,
+  { algorithm, dataKey, isPart, isReduced, command }: Storing,
 ): Promise<StoredObject> {
   const { services } = call;
   const { table, transfers } = services;
@@ -69,7 +82,9 @@ export async function storeData(
     wantsDigests: isAudited && !isCustomer,
   };
   const pending = table.beginWrite();
-  const open = (): Promise<NewChunk> => toPromise(pending.open());
+  const length = source.length ?? 0;
+  const expected = { size: dataKey === null ? length : sealedSizeOf(length), isReduced };
+  const open = (): Promise<NewChunk> => toPromise(pending.open(expected));
   const job = source.plan();
   const intake = new BodyIngest(services, plan, open);
   const end = transfers.begin();
@@ -91,7 +106,12 @@ export async function storeData(
       etag: storedEtag(dataKey, taken.etag),
       checksum: isCustomer && algorithm === null ? null : taken.checksum,
     };
-    const data = { chunk, inline, digests: isAudited ? taken.digests : null };
+    const data = {
+      chunk,
+      shards: chunk?.shards ?? [],
+      inline,
+      digests: isAudited ? taken.digests : null,
+    };
     const committing = pending.commit(chunk, () => {
       call.checkMayCommit();
       return command(data, summary);

@@ -3,11 +3,11 @@
  * data.
  */
 
-import type { NodeId } from "../../../base/ids.ts";
+import type { ChunkSources } from "../../chunks/deps.ts";
 import { type ChunkSpan, chunkSpans } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import { PartList } from "../../metadata/manifest.ts";
-import type { Checksum, Chunk, Digest } from "../../metadata/schema.ts";
+import type { Checksum, Digest, WrittenChunk } from "../../metadata/schema.ts";
 import type { Algorithm } from "../body/checksums.ts";
 
 /** Up to this size the main thread moves object data itself, which costs less than a job for a worker thread. */
@@ -23,8 +23,8 @@ export type ReadPlan = {
   /** The remainder of a range that covers many parts. The worker thread computes its spans from the part list. */
   readonly rest?: { readonly parts: Uint8Array; readonly from: number; readonly to: number };
   readonly key: Uint8Array | null;
-  /** The nodes that hold the first chunk to read. If absent, the worker thread asks the main thread. */
-  readonly firstSources?: readonly NodeId[];
+  /** The files of the first chunk to read. If absent, the worker thread asks the main thread. */
+  readonly firstSources?: ChunkSources;
 };
 
 /** The main thread computes at most this many chunk ranges for a read, and leaves the rest to a worker thread. */
@@ -113,7 +113,7 @@ export type BodyDigests = {
 
 /** A body that has been received and stored. At most one of `chunk` and `inline` is set. */
 export type IngestedBody = BodyDigests & {
-  readonly chunk: Chunk | null;
+  readonly chunk: WrittenChunk | null;
   readonly inline: Uint8Array | null;
   readonly digests: Digest[];
 };

@@ -71,7 +71,7 @@ const withoutChunked = (encoding: string): string =>
 /** Parses an object's attributes from the request's headers, or from a form's fields. */
 export function attributesIn(call: S3Call, headers = call.headers): Attributes {
   const { bucket } = call;
-  const storageClass = headers.get("x-amz-storage-class") ?? "STANDARD";
+  const storageClass = headers.get("x-amz-storage-class") ?? storageClassOf(bucket);
   const isReduced = storageClass === "REDUCED_REDUNDANCY";
   if (!isReduced && storageClass !== "STANDARD") throw new S3Error("InvalidStorageClass");
   const tagging = headers.get("x-amz-tagging");

@@ -96,10 +96,17 @@ function dataOf(call: S3Call, original: Original, range: ObjectRange): BodySourc
   const { plan, open } = prepareRead(call.services, original, range, original.dataKey?.key ?? null);
   return {
     algorithm: null,
+    length: range.to - range.from,
     plan: () => plan && { kind: "object", read: plan, bytesMax: BODY_BYTES_MAX },
     pipe: (sink, used) => pipeAndHash(open(), sink, used, BODY_BYTES_MAX),
   };
 }
+
+type OfClass = { readonly isReduced: boolean };
+
+/** A copy into another storage class is written anew. One that is too large for that may share safer data. */
+const maySharePieces = (source: OfClass, bytes: number, target: OfClass): boolean =>
+  source.isReduced === target.isReduced || (target.isReduced && bytes > BODY_BYTES_MAX);
 
 function replaces({ headers }: S3Call, name: string): boolean {
   const directive = headers.get(name) ?? "COPY";
@@ -174,6 +181,7 @@ function copyObject(call: S3Call): Promise<S3Response> {
     // reused.
     const isComposite = version.checksum !== null && checksumType(version.checksum) === "COMPOSITE";
     const isShared =
+      maySharePieces(version, version.size, given) &&
       !(isComposite && requested !== undefined) &&
       oldKey?.sealer.isCustomer === sealer?.isCustomer &&
       (algorithm ?? undefined) === version.checksum?.algorithm;
@@ -186,6 +194,7 @@ function copyObject(call: S3Call): Promise<S3Response> {
         etag,
         checksum,
         chunk: null,
+        shards: [],
         inline: null,
         digests: await digestsOfCopy(call, named.bucket, original),
         encryption,
@@ -200,6 +209,7 @@ function copyObject(call: S3Call): Promise<S3Response> {
       algorithm,
       dataKey,
       isPart: false,
+      isReduced: given.isReduced,
       command: (data, summary) => ({
         ...put,
         ...summary,
@@ -240,6 +250,7 @@ function copyPart(call: S3Call): Promise<S3Response> {
     const first = parts?.at(parts.indexOfByte(range.from)) ?? version;
     const isShared =
       isWhole &&
+      maySharePieces(version, range.to - range.from, target) &&
       (original.dataKey ?? target.dataKey ?? call.audit()) === null &&
       (algorithm === null || algorithm === first.checksum?.algorithm);
     const piece = isShared ? first : undefined;
@@ -258,7 +269,16 @@ function copyPart(call: S3Call): Promise<S3Response> {
     const chunk = { id: span.id, size: span.size, holders: [] };
     return result(
       piece,
-      await call.commit({ kind: "part", ...named, etag, checksum, chunk, source, digests: null }),
+      await call.commit({
+        kind: "part",
+        ...named,
+        etag,
+        checksum,
+        chunk,
+        shards: [],
+        source,
+        digests: null,
+      }),
     );
   });
 }

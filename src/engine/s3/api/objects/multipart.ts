@@ -127,14 +127,16 @@ export type PartTarget = {
   >;
   readonly algorithm: Algorithm | null;
   readonly dataKey: DataKey | null;
+  readonly isReduced: boolean;
 };
 
 export function partTargetOf(call: S3Call): PartTarget {
   const number = partNumberOf(call.query.get("partNumber"));
   if (number === null) throw new S3Error("InvalidArgument", "partNumber is missing.");
   const upload = uploadIn(call);
-  const { algorithm, encryption } = openUpload(call, upload);
+  const { algorithm, encryption, isReduced } = openUpload(call, upload);
   return {
+    isReduced,
     named: { ...call.inBucket, key: call.key, upload, number },
     algorithm: algorithm === "" ? null : parseAlgorithm(algorithm),
     dataKey: dataKeyOf(call, encryption, "part"),
@@ -143,7 +145,7 @@ export function partTargetOf(call: S3Call): PartTarget {
 
 export function storePart(
   call: S3Call,
-  { named, algorithm, dataKey }: PartTarget,
+  { named, algorithm, dataKey, isReduced }: PartTarget,
   data: BodySource,
   size: number,
   source: CopySource | null,
@@ -159,11 +161,13 @@ export function storePart(
     algorithm: algorithm ?? data.algorithm,
     dataKey,
     isPart: true,
-    command: ({ chunk, digests }, summary) => ({
+    isReduced,
+    command: ({ chunk, shards, digests }, summary) => ({
       kind: "part",
       ...named,
       ...summary,
       chunk,
+      shards,
       source,
       digests,
     }),

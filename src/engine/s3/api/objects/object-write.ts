@@ -80,6 +80,7 @@ export function storeObject(
     algorithm: source.algorithm,
     dataKey,
     isPart: false,
+    isReduced: attributes.isReduced,
     command: (data, summary) => ({ kind: "put", ...fixed, ...summary, ...data }),
   });
 }

@@ -33,7 +33,7 @@ export function keepAttributes(call: S3Call, headers: Map<string, string>): void
   // This is refused only after authorisation, so that a stranger learns nothing about the object.
   if (current?.encryption?.isCustomer) headers.set(KEEP_HEADER, KEEP_CUSTOMER_KEY);
   if (origin === undefined) return;
-  if (origin.isReduced) keep("x-amz-storage-class", storageClassOf(origin));
+  keep("x-amz-storage-class", storageClassOf(origin));
   // A copy takes the rest from its source by itself.
   if (source !== undefined) return;
   keep("x-amz-tagging", taggingText(origin.tags));

@@ -18,7 +18,10 @@ import type { Task } from "../../../host/task.ts";
 import { nullable, struct, text, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { isCommittable } from "../../metadata/change.ts";
+import { chunkAt } from "../../metadata/chunk-table.ts";
+import { chunkOfFile, shardPlaceOf } from "../../metadata/codes.ts";
 import { GC_QUEUE_FORMAT, s3FormatOf } from "../../metadata/format.ts";
+import { isFileListed, isUnderReplicated } from "../../metadata/layout.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import {
   bootOf,
@@ -30,8 +33,7 @@ import {
   rowKeys,
   versionOf,
 } from "../../metadata/schema.ts";
-import { storedBytesOf } from "../blocks.ts";
-import { chunkAt } from "../chunk-rows.ts";
+import { fileBytesOf, fileOf, storedBytesOf } from "../blocks.ts";
 import { changeDigest, disksDigest, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Repairer } from "../repair/repair.ts";
 import type { ChunkStore } from "../storage/store.ts";
@@ -46,9 +48,9 @@ const SWEEP_PAUSE_MS = 20;
 const SWEEP_SLICE_MS = 1_000;
 
 /**
- * The state of this node's copy of a chunk. It is `live` if the chunk's row lists this node, and
+ * The state of this node's copy or shard of a chunk. It is `live` if the chunk's row lists this node, and
  * `pending` if a command could still make it so. The others are garbage: a `dead` chunk has no row and
- * can never get one, and a `surplus` copy is of a chunk with enough other holders.
+ * can never get one, and a `surplus` file is one that its chunk does not need.
  */
 export type ChunkState = "live" | "pending" | "dead" | "surplus";
 
@@ -86,6 +88,8 @@ const plus = (a: Tally, b: Tally, sign = 1): Tally => ({
 });
 const keptIn = ({ live, pending, waiting, held }: CollectReport): Tally =>
   [pending, waiting, held].reduce((sum, each) => plus(sum, each), live);
+
+const rowOfFile = (rows: S3Rows, id: ChunkId): Chunk | null => chunkAt(rows, chunkOfFile(id));
 
 /** A stored chunk to examine. `sinceMs` is when it was first known as garbage, or null. */
 type Candidate = { readonly id: ChunkId; readonly sinceMs: number | null };
@@ -140,14 +144,14 @@ export class ChunkCollector {
       if (untilMs <= this.deps.monotonicMs()) this.holds.delete(id);
   }
 
-  stateOf(rows: S3Rows, id: ChunkId, row: Chunk | null = chunkAt(rows, id)): ChunkState {
+  stateOf(rows: S3Rows, id: ChunkId, row: Chunk | null = rowOfFile(rows, id)): ChunkState {
     if (row === null) {
       // A replica that has not reached the writer's boot yet knows nothing about this chunk.
       if (rows.version < versionOf(bootOf(id))) return "pending";
       return isCommittable(rows, id) ? "pending" : "dead";
     }
-    if (row.holders.includes(this.deps.self)) return "live";
-    if (row.holders.length < COPY_COUNT) return "pending";
+    if (isFileListed(row, id, this.deps.self)) return "live";
+    if (shardPlaceOf(id) === null && isUnderReplicated(row, COPY_COUNT)) return "pending";
     if (!this.repairer.mayStillPlace(rows)) return "surplus";
     this.wantsFence = true;
     return "pending";
@@ -164,7 +168,7 @@ export class ChunkCollector {
       if (at > 0) yield* sleep(deps, 1, "collect");
       deps.read((rows) => {
         for (const { id } of sealed.slice(at, at + PAGE_ROWS))
-          if (chunkAt(rows, id)?.holders.includes(deps.self) === true) this.watched.delete(id);
+          if (isFileListed(rowOfFile(rows, id), id, deps.self)) this.watched.delete(id);
       });
     }
   }
@@ -245,7 +249,7 @@ export class ChunkCollector {
 
   private *discardDrafts(): Task {
     const isOver = (rows: S3Rows, id: ChunkId): boolean =>
-      rows.has(rowKeys.chunk(id)) || this.stateOf(rows, id) === "dead";
+      rows.has(rowKeys.chunk(chunkOfFile(id))) || this.stateOf(rows, id) === "dead";
     yield* this.store.discardDrafts((ids) =>
       this.deps.read((rows) => ids.filter((id) => isOver(rows, id))),
     );
@@ -292,12 +296,13 @@ export class ChunkCollector {
     const others: (T & { readonly state: ChunkState })[] = [];
     deps.read((rows) => {
       for (const each of candidates) {
-        const row = chunkAt(rows, each.id);
+        const row = rowOfFile(rows, each.id);
         const state = this.stateOf(rows, each.id, row);
-        if (state !== "live") others.push({ ...each, state });
+        if (state !== "live" || row === null) others.push({ ...each, state });
         else {
           report.live.chunks++;
-          report.live.bytes += storedBytesOf(row?.size ?? 0, deps.settings.blockBytes);
+          const { blockBytes } = deps.settings;
+          report.live.bytes += fileBytesOf(fileOf(row, each.id, blockBytes), blockBytes);
         }
       }
     });
@@ -321,12 +326,13 @@ export class ChunkCollector {
       report[fate].bytes += bytes;
       if (isDeleted) {
         saved.set({ stored: plus(saved.value.stored, { chunks: 1, bytes }, -1) });
-        deps.mark("table.collected", `deletes chunk ${chunkName(id)}, which no object uses`);
+        const kind = shardPlaceOf(id) === null ? "chunk" : "shard";
+        deps.mark("table.collected", `deletes ${kind} ${chunkName(id)}, which no object uses`);
       } else if (fate !== "held")
         kept.push({ ...each, sinceMs: fate === "pending" ? null : sinceMs });
     }
     const isListed = (rows: S3Rows, id: ChunkId): boolean =>
-      chunkAt(rows, id)?.holders.includes(deps.self) === true;
+      isFileListed(rowOfFile(rows, id), id, deps.self);
     invariant(
       doomed.length === 0 || !deps.read((rows) => doomed.some((id) => isListed(rows, id))),
       "garbage does not become live while the collector has the lock",

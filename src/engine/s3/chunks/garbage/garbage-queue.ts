@@ -8,7 +8,7 @@ import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
 import { erasableStamps, gcCursorOf, gcQueueStart } from "../../metadata/garbage.ts";
 import {
-  type Chunk,
+  type FreedFile,
   garbageRow,
   keyParts,
   prefixes,
@@ -24,7 +24,7 @@ const PAGE_BYTES = 16 * 1_024;
 const PAGES_PER_REPORT = 256;
 
 /** A chunk in the garbage queue, with its row's position and the time when this process first saw that row. */
-export type QueuedGarbage = Chunk & { readonly stamp: number; readonly sinceMs: number };
+export type QueuedGarbage = FreedFile & { readonly stamp: number; readonly sinceMs: number };
 
 export class GarbageQueue {
   private readonly deps: S3Deps;

@@ -8,9 +8,12 @@ import type { Task } from "../../../host/task.ts";
 import { list, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
+import { chunkAt } from "../../metadata/chunk-table.ts";
+import { chunkOfFile } from "../../metadata/codes.ts";
 import { lastS3Version } from "../../metadata/format.ts";
+import { nodesOf } from "../../metadata/layout.ts";
 import type { Chunk, ChunkId } from "../../metadata/schema.ts";
-import { chunkAt, sampleCoversAll } from "../chunk-rows.ts";
+import { sampleCoversAll } from "../chunk-rows.ts";
 import { changeDigest, type S3Deps } from "../deps.ts";
 import type { ChunkStore } from "../storage/store.ts";
 
@@ -81,7 +84,7 @@ export class CanaryChunks {
 
   private ownAmong(ids: readonly ChunkId[]): Chunk[] {
     const { deps } = this;
-    const chunks = deps.read((rows) => ids.flatMap((id) => chunkAt(rows, id) ?? []));
-    return chunks.filter(({ holders }) => holders.includes(deps.self));
+    const chunks = deps.read((rows) => ids.flatMap((id) => chunkAt(rows, chunkOfFile(id)) ?? []));
+    return chunks.filter((chunk) => nodesOf(chunk).includes(deps.self));
   }
 }

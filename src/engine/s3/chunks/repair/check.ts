@@ -12,6 +12,7 @@ import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
 import { lastS3Version } from "../../metadata/format.ts";
+import { nodesOf } from "../../metadata/layout.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import {
   bootOf,
@@ -70,7 +71,8 @@ const hasInherited = (deps: S3Deps, rows: S3Rows): boolean =>
     .page(prefixes.chunk, prefixes.chunk, INHERITED_SAMPLE_COUNT)
     .map(decodeChunkRow)
     .some(
-      ({ id, holders }) => holders.includes(deps.self) && versionOf(bootOf(id)) < deps.mapVersion(),
+      (chunk) =>
+        nodesOf(chunk).includes(deps.self) && versionOf(bootOf(chunk.id)) < deps.mapVersion(),
     );
 
 export class MissingCopyCheck {

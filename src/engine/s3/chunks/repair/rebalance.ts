@@ -15,16 +15,25 @@ import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
 import { isS3Used, lastS3Version } from "../../metadata/format.ts";
 import {
+  copyCountAmong,
+  isReadable,
+  isUnderReplicated,
+  keptOn,
+  nodesOf,
+  vitalZones,
+} from "../../metadata/layout.ts";
+import {
   type Chunk,
+  type ChunkId,
   COPY_COUNT,
-  chunkRow,
   FIRST_CHUNK,
-  keyParts,
   prefixes,
 } from "../../metadata/schema.ts";
-import { batchesOf, CHUNK_BATCH_BYTES_MAX, scanChunks } from "../chunk-rows.ts";
+import { fileOf } from "../blocks.ts";
+import { batchesOf, CHUNK_BATCH_BYTES_MAX, decodeChunkRow, scanChunks } from "../chunk-rows.ts";
 import { changeDigest, readBarrier, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
+import { fileToTakeOver } from "../shard-placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import { newRepairReport, RETRY_MS, type Repairer } from "./repair.ts";
 
@@ -66,7 +75,7 @@ export class Rebalancer {
     });
   }
 
-  /** Per zone, the chunks with no reachable copy outside it. Null until counted with the current members. */
+  /** Per zone, the chunks that cannot be read without it. Null until counted with the current members. */
   get confined(): ReadonlyMap<string, number> | null {
     if (!this.parts.deps.read(isS3Used)) return new Map();
     return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
@@ -133,34 +142,48 @@ export class Rebalancer {
   /** Moves to this node the chunks that belong on it. Throws UNAVAILABLE if none may move; the pass resumes later. */
   private *takeShareOf(chunks: readonly [Chunk, ...Chunk[]]): Task {
     const { saved } = this;
-    const { deps, placement, repairer } = this.parts;
+    const { deps, placement } = this.parts;
     const pass = { from: chunks[0].id, hasMissed: saved.value.pass?.hasMissed === true };
     yield* saved.advance({ pass });
-    // Under-replicated chunks are left to the repairer, which runs at full speed.
-    const belongsHere = ({ id, holders }: Chunk): boolean =>
-      holders.length >= COPY_COUNT &&
-      !holders.includes(deps.self) &&
-      placement.homes(id).includes(deps.self);
-    const rate = deps.settings.rebalanceBytesPerSecond;
-    const costOf = ({ size }: Chunk): number => Math.max(size, MOVE_BYTES_MIN);
-    for (const batch of batchesOf(
-      chunks.filter(belongsHere),
-      Math.min(rate, CHUNK_BATCH_BYTES_MAX),
-      costOf,
-    )) {
-      if (!this.mayMove())
-        throw new EngineError("UNAVAILABLE", "chunks move only while all answer and there is room");
-      if (!(yield* repairer.takeOver(batch, newRepairReport())))
-        saved.set({ pass: { ...pass, hasMissed: true } });
-      const seconds = batch.reduce((sum, chunk) => sum + costOf(chunk), 0) / rate;
-      yield* sleep(deps, Math.ceil(1_000 * seconds), "rebalance");
-    }
+    const rules = placement.rules();
+    const pick = (chunk: Chunk) => fileToTakeOver(placement, rules, chunk, deps.self);
+    const missed = (): void => saved.set({ pass: { ...pass, hasMissed: true } });
+    yield* moveAtRate(this.parts, chunks, { pick, mayMove: () => this.mayMove(), missed });
+  }
+}
+
+type Moving = {
+  /** Returns the file of a chunk that this node should build, or null. */
+  pick(chunk: Chunk): ChunkId | null;
+  mayMove(): boolean;
+  /** Is called if some file was not built or not listed. */
+  missed(): void;
+};
+
+/** Builds files at the rate for background moves. Throws UNAVAILABLE once none may move. */
+export function* moveAtRate(
+  { deps, repairer }: Pick<Parts, "deps" | "repairer">,
+  chunks: readonly Chunk[],
+  { pick, mayMove, missed }: Moving,
+): Task {
+  const { rebalanceBytesPerSecond: rate, blockBytes } = deps.settings;
+  const files = chunks.flatMap((chunk) => {
+    const id = pick(chunk);
+    return id === null ? [] : fileOf(chunk, id, blockBytes);
+  });
+  const costOf = ({ size }: Pick<Chunk, "size">): number => Math.max(size, MOVE_BYTES_MIN);
+  for (const batch of batchesOf(files, Math.min(rate, CHUNK_BATCH_BYTES_MAX), costOf)) {
+    if (!mayMove())
+      throw new EngineError("UNAVAILABLE", "chunks move only while all answer and there is room");
+    if (!(yield* repairer.takeOver(batch, newRepairReport()))) missed();
+    const seconds = batch.reduce((sum, file) => sum + costOf(file), 0) / rate;
+    yield* sleep(deps, Math.ceil(1_000 * seconds), "rebalance");
   }
 }
 
 /** What a pass over the chunk rows finds in a cluster with zones. */
 type ZoneSurvey = {
-  /** The number of chunks in each zone that have no reachable copy outside it. */
+  /** The number of chunks for each zone that cannot be read without it. */
   readonly confined: Map<string, number>;
   /** Whether some chunk that belongs here lies in fewer zones than it could. */
   isWanted: boolean;
@@ -172,14 +195,21 @@ function* surveyZones({ deps, placement }: Pick<Parts, "deps" | "placement">): T
     const places = deps.places();
     const up = deps.members().filter((node) => !placement.isDown(node));
     const widest = Math.min(COPY_COUNT, zoneCount(places, placement.staying()));
-    for (const { key, value } of page) {
-      const { holders } = chunkRow.decode(value);
-      if (zoneCount(places, holders) < widest && !holders.includes(deps.self))
-        survey.isWanted ||= placement.homes(keyParts.chunk(key)).includes(deps.self);
-      const readable = holders.filter((node) => up.includes(node));
-      const { zone } = topologyOf(places, readable[0] ?? "");
-      if (zone !== "" && zoneCount(places, readable) === 1)
-        survey.confined.set(zone, (survey.confined.get(zone) ?? 0) + 1);
+    for (const chunk of page.map(decodeChunkRow)) {
+      const { id, holders, shards } = chunk;
+      if (
+        shards.length === 0 &&
+        zoneCount(places, holders) < widest &&
+        !holders.includes(deps.self)
+      )
+        survey.isWanted ||= placement.homes(id).includes(deps.self);
+      for (const node of vitalZones(
+        places,
+        keptOn(chunk, (each) => up.includes(each)),
+      )) {
+        const { zone } = topologyOf(places, node);
+        if (zone !== "") survey.confined.set(zone, (survey.confined.get(zone) ?? 0) + 1);
+      }
     }
   });
   return survey;
@@ -189,10 +219,10 @@ function* surveyZones({ deps, placement }: Pick<Parts, "deps" | "placement">): T
 export type HolderCensus = {
   chunks: number;
   bytes: number;
-  /** The chunks that would have too few copies without the node, and their size. */
+  /** The chunks that would have too few copies or shards without the node, and their size. */
   short: number;
   shortBytes: number;
-  /** The chunks with no copy on another member that answers, and their size. */
+  /** The chunks that the other members that answer cannot give, and their size. */
   last: number;
   lastBytes: number;
 };
@@ -213,18 +243,23 @@ export function* countNodeChunks(
 ): Task<void> {
   const others = deps.members().filter((each) => each !== node);
   const staying = placement.staying().filter((each) => each !== node);
-  const wanted = Math.min(COPY_COUNT, staying.length);
+  const wanted = copyCountAmong(staying);
   yield* scanPages(deps, prefixes.chunk, function* (page) {
-    for (const { value } of page) {
-      const { holders, size } = chunkRow.decode(value);
-      if (!holders.includes(node)) continue;
+    for (const chunk of page.map(decodeChunkRow)) {
+      const { size } = chunk;
+      if (!nodesOf(chunk).includes(node)) continue;
       census.chunks++;
       census.bytes += size;
-      if (holders.filter((each) => staying.includes(each)).length < wanted) {
+      if (
+        isUnderReplicated(
+          keptOn(chunk, (each) => staying.includes(each)),
+          wanted,
+        )
+      ) {
         census.short++;
         census.shortBytes += size;
       }
-      if (!holders.some((each) => others.includes(each) && !placement.isDown(each))) {
+      if (!isReadable(keptOn(chunk, (each) => others.includes(each) && !placement.isDown(each)))) {
         census.last++;
         census.lastBytes += size;
       }

@@ -1,7 +1,7 @@
 /**
- * Checks this node's copies of given chunks, and makes those that it should hold. A new copy is made
- * durable first and listed after. A damaged copy is replaced in place, block by block, from whichever
- * holder has that block intact. Copies that fail are remembered, and tried again by themselves.
+ * Checks this node's copies and shards of given chunks, and makes those that it should hold. A new file is
+ * made durable first and listed after. A damaged one is replaced in place, block by block, from whichever
+ * files have or give that block intact. Files that fail are remembered, and tried again by themselves.
  */
 
 import { EngineError } from "../../../base/errors.ts";
@@ -9,14 +9,25 @@ import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { forEachTask, type Task, TaskMutex } from "../../../host/task.ts";
 import { isCommittable } from "../../metadata/change.ts";
+import { chunkAt } from "../../metadata/chunk-table.ts";
+import {
+  chunkOfFile,
+  codeOf,
+  isParity,
+  possibleFilesOf,
+  shardIdOf,
+  shardPlaceOf,
+} from "../../metadata/codes.ts";
+import { filesOn, isFileListed, keptOn, nodesOf, nodesOfForm } from "../../metadata/layout.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
-import { type Chunk, type ChunkId, chunkName, rowKeys } from "../../metadata/schema.ts";
-import { storedBytesOf } from "../blocks.ts";
+import { type Chunk, type ChunkId, chunkName, fileText, rowKeys } from "../../metadata/schema.ts";
+import { type ChunkFile, fileBytesOf, fileOf } from "../blocks.ts";
 import type { ChunkIdAllocator } from "../chunk-ids.ts";
-import { batchesOf, chunkAt, scanChunks } from "../chunk-rows.ts";
-import { commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
+import { batchesOf, scanChunks } from "../chunk-rows.ts";
+import { type ChunkSources, commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { CheckDepth } from "../lane.ts";
 import type { Placement } from "../placement.ts";
+import { fileToAdd, needsRepair } from "../shard-placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import type { ChunkMover } from "../transfer/mover.ts";
 
@@ -56,6 +67,9 @@ type Failure = { readonly isLost: boolean; readonly triedMs: number };
 /** Marks a new copy as replacing a holder: `lacking`, which has lost its copy, or else a misplaced holder. */
 type Move = { readonly lacking?: NodeId };
 
+/** A copy or a shard, with the row of its chunk. */
+export type FileOfRow = ChunkFile<Chunk>;
+
 type Parts = {
   readonly deps: S3Deps;
   readonly placement: Placement;
@@ -76,6 +90,8 @@ export class Repairer {
   private readonly mover: Parts["mover"];
   /** Copies that this node should have and could not make. `retryFailures` takes them in turn. */
   private readonly unrestored = new Map<ChunkId, Failure>();
+  /** The chunks of which another node has built the shard that this one meant to. */
+  private readonly contested = new Set<ChunkId>();
   private hasOverflowed = false; // a failure did not fit into `unrestored`
   /** The number of full repair passes in progress. While one runs, a missing copy need not trigger another. */
   private passCount = 0;
@@ -102,7 +118,8 @@ export class Repairer {
 
   /** Returns the chunks that this node failed to copy: with `isLost`, those with no intact copy; else the rest. */
   failures(isLost: boolean): ChunkId[] {
-    return [...this.unrestored].filter(([, each]) => each.isLost === isLost).map(([id]) => id);
+    const failed = [...this.unrestored].filter(([, each]) => each.isLost === isLost);
+    return [...new Set(failed.map(([id]) => chunkOfFile(id)))];
   }
 
   /** Returns true, once, when the list of failed copies has overflowed and is half empty again. */
@@ -130,32 +147,35 @@ export class Repairer {
     for (const [id, failure] of page)
       if (this.unrestored.delete(id)) this.unrestored.set(id, failure);
     const restedMs = this.deps.monotonicMs() - RETRY_MS;
-    const hasRested = ({ id }: Chunk): boolean =>
-      (this.unrestored.get(id)?.triedMs ?? restedMs) <= restedMs;
-    const chunks = this.chunksOf(page.map(([id]) => id));
-    yield* this.visit(chunks.filter(hasRested), report, { reads: true });
+    const rested = page.filter(([, { triedMs }]) => triedMs <= restedMs);
+    const due = new Set(rested.map(([id]) => chunkOfFile(id)));
+    const chunks = this.chunksOf(page.map(([id]) => id)).filter(({ id }) => due.has(id));
+    yield* this.visit(chunks, report, { reads: true });
   }
 
-  /** Checks the copies that readers reported. */
+  /** Checks the files that readers reported, and the chunks whose repair met that of another node. */
   *checkSuspects(report: RepairReport): Task {
     for (const id of [...this.store.suspects]) {
       yield* this.visit(this.chunksOf([id]), report, { reads: true });
       yield* this.replaceFullHolder(id, report);
       this.store.suspects.delete(id);
     }
+    const contested = [...this.contested];
+    this.contested.clear();
+    yield* this.visit(this.chunksOf(contested), report, null);
   }
 
-  /** Returns the chunks whose local copy is missing, and was not known to be. */
+  /** Returns the chunks of which a local file is missing, and was not known to be. */
   *newlyMissing(chunks: readonly Chunk[]): Task<Chunk[]> {
-    const isOwn = ({ id, holders }: Chunk): boolean =>
-      holders.includes(this.deps.self) && !this.unrestored.has(id);
-    const lacking = yield* this.store.lacking(chunks.filter(isOwn));
-    return this.chunksOf(lacking.map(({ id }) => id)).filter(isOwn);
+    const isUnknown = ({ id }: FileOfRow): boolean => !this.unrestored.has(id);
+    const own = chunks.flatMap((chunk) => this.ownFilesOf(chunk)).filter(isUnknown);
+    const lacking = this.stillOwn(yield* this.store.lacking(own));
+    return lacking.filter(isUnknown).map(({ chunk }) => chunk);
   }
 
   /** Checks and repairs all chunks, or only those that `node` holds. */
   *pass(report: RepairReport, depth: CheckDepth, node?: NodeId): Task {
-    const isChosen = ({ holders }: Chunk): boolean => node === undefined || holders.includes(node);
+    const isChosen = (chunk: Chunk): boolean => node === undefined || nodesOf(chunk).includes(node);
     this.passCount++;
     try {
       yield* scanChunks(this.deps, (batch) => this.visit(batch.filter(isChosen), report, depth));
@@ -164,145 +184,189 @@ export class Repairer {
     }
   }
 
-  /** Adds a local copy to each under-replicated chunk that belongs here. `depth` also checks existing copies. */
+  /** Adds a local file to each under-replicated chunk that belongs here. `depth` also checks existing files. */
   *visit(
     chunks: readonly Chunk[],
     report: RepairReport,
     depth: CheckDepth | null,
     readWidth = READ_WIDTH,
   ): Task {
-    const own: Chunk[] = [];
-    const wanted: Chunk[] = [];
-    for (const chunk of chunks)
-      if (chunk.holders.includes(this.deps.self)) own.push(chunk);
-      else if (this.shouldCopy(chunk)) wanted.push(chunk);
-      else this.forget(chunk.id);
+    const { deps, placement } = this;
+    if (chunks.length === 0) return;
+    const rules = placement.rules();
+    const own: FileOfRow[] = [];
+    const wanted: FileOfRow[] = [];
+    for (const chunk of chunks) {
+      const id = needsRepair(placement, chunk)
+        ? fileToAdd(placement, rules, chunk, deps.self)
+        : null;
+      if (id !== null) wanted.push(fileOf(chunk, id, deps.settings.blockBytes));
+      own.push(...this.ownFilesOf(chunk));
+      for (const other of this.unrestored.size === 0 ? [] : possibleFilesOf(chunk.id))
+        if (other !== id && !isFileListed(chunk, other, deps.self)) this.forget(other);
+    }
     if (depth !== null) wanted.push(...(yield* this.badAmong(own, report, depth, readWidth)));
     for (const batch of batchesOf(wanted)) yield* this.lock.hold(this.restore(batch, report, null));
   }
 
   /**
-   * Copies chunks to this node, each in the place of a holder where it does not belong. Returns false
-   * if that failed, or if another node took such a place first.
+   * Builds files that no repair needs: for a conversion, or each in the place of a holder where it does not
+   * belong. Returns false if that failed, or if another node took such a place first.
    */
-  *takeOver(chunks: readonly Chunk[], report: RepairReport): Task<boolean> {
-    yield* this.lock.hold(this.restore(chunks, report, {}));
-    const now = this.chunksOf(chunks.map(({ id }) => id));
-    return now.every(({ holders }) => holders.includes(this.deps.self));
+  *takeOver(files: readonly FileOfRow[], report: RepairReport): Task<boolean> {
+    yield* this.lock.hold(this.restore(files, report, {}));
+    return this.withNewestRows(files).every((file) => this.isOwn(file));
   }
 
-  /** Looks up chunks in the metadata. Deleted chunks are omitted, and their recorded failures are forgotten. */
+  /** Looks up the chunks of these files. Deleted chunks are omitted, and their recorded failures are forgotten. */
   chunksOf(ids: readonly ChunkId[]): Chunk[] {
     const chunks =
-      ids.length === 0 ? [] : this.deps.read((rows) => ids.map((id) => chunkAt(rows, id)));
+      ids.length === 0
+        ? []
+        : this.deps.read((rows) => ids.map((id) => chunkAt(rows, chunkOfFile(id))));
     for (const [at, id] of ids.entries()) if (chunks[at] === null) this.forget(id);
-    return chunks.filter((chunk) => chunk !== null);
+    const found = chunks.filter((chunk) => chunk !== null);
+    return [...new Map(found.map((chunk) => [chunk.id, chunk])).values()];
   }
 
-  /** Takes over a chunk from a holder that has lost its copy and has no space to restore it. */
+  private ownFilesOf(chunk: Chunk): FileOfRow[] {
+    const { self, settings } = this.deps;
+    return filesOn(chunk, self).map((id) => fileOf(chunk, id, settings.blockBytes));
+  }
+
+  private isOwn({ id, chunk }: FileOfRow): boolean {
+    return isFileListed(chunk, id, this.deps.self);
+  }
+
+  /** Returns the files of chunks that still exist, with their present rows. */
+  private withNewestRows(files: readonly FileOfRow[]): FileOfRow[] {
+    const rows = new Map(this.chunksOf(files.map(({ id }) => id)).map((row) => [row.id, row]));
+    return files.flatMap((file) => {
+      const chunk = rows.get(file.chunk.id);
+      return chunk === undefined ? [] : { ...file, chunk };
+    });
+  }
+
+  private stillOwn(files: readonly FileOfRow[]): FileOfRow[] {
+    return this.withNewestRows(files).filter((file) => this.isOwn(file));
+  }
+
+  /** Takes over a file from a holder that has lost it and has no space to restore it. */
   private *replaceFullHolder(id: ChunkId, report: RepairReport): Task {
     const { deps } = this;
     const [chunk] = this.chunksOf([id]);
-    if (chunk === undefined || chunk.holders.includes(deps.self)) return;
-    for (const node of chunk.holders) {
+    if (chunk === undefined) return;
+    const file = fileOf(chunk, id, deps.settings.blockBytes);
+    if (siblingsOf(file).includes(deps.self)) return;
+    for (const node of holdersOf(file)) {
       const answer = yield* deps.call(node, { kind: "chunk.read", id, index: 0 });
       if (answer.kind === "chunk.block" && answer.block === null)
-        return yield* this.lock.hold(this.restore([chunk], report, { lacking: node }));
+        return yield* this.lock.hold(this.restore([file], report, { lacking: node }));
     }
   }
 
-  private askStandIn({ id, holders }: Chunk): void {
+  private askStandIn(file: FileOfRow): void {
     const { deps, placement } = this;
-    const others = holders.filter((node) => node !== deps.self);
-    const other = placement.order(id, others).find((node) => node !== deps.self);
-    if (other !== undefined && holders.includes(deps.self))
-      deps.call(other, { kind: "chunk.suspect", id });
+    const others = siblingsOf(file).filter((node) => node !== deps.self);
+    const other = placement.order(file.chunk.id, others).find((node) => node !== deps.self);
+    if (other !== undefined && this.isOwn(file))
+      deps.call(other, { kind: "chunk.suspect", id: file.id });
   }
 
   private *badAmong(
-    own: readonly Chunk[],
+    own: readonly FileOfRow[],
     report: RepairReport,
     depth: CheckDepth,
     readWidth: number,
-  ): Task<Chunk[]> {
+  ): Task<FileOfRow[]> {
     const { deps, store } = this;
     const doubted = depth.reads ? [] : yield* store.lacking(own);
     const forget = (id: ChunkId): void => this.forget(id);
-    yield* forEachTask(depth.reads ? own : [], readWidth, function* (chunk) {
-      if (yield* store.isWhole(chunk, depth)) forget(chunk.id);
-      else doubted.push(chunk);
+    const isGood = (file: FileOfRow): Task<boolean> => this.isGood(file, depth);
+    yield* forEachTask(depth.reads ? own : [], readWidth, function* (file) {
+      if (yield* isGood(file)) forget(file.id);
+      else doubted.push(file);
     });
     report.chunks += own.length;
     for (const { size } of own) report.bytes += size;
-    // The collector may have deleted a copy since its row was read.
-    const current = this.chunksOf(doubted.map(({ id }) => id));
-    const bad = current.filter(({ holders }) => holders.includes(deps.self));
+    // The collector may have deleted a file since its row was read.
+    const bad = this.stillOwn(doubted);
     report.damaged += bad.length;
-    for (const { id } of bad)
-      deps.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
+    for (const { id } of bad) deps.mark("table.bad-copy", `${fileText(id)} is damaged or missing`);
     // After `unrestored` has overflowed, known losses would look like new ones.
     if (depth.reads && this.passCount === 0 && !this.hasOverflowed)
-      for (const chunk of yield* this.newlyMissing(bad)) this.onMissing(chunk);
+      for (const chunk of yield* this.newlyMissing(bad.map((file) => file.chunk)))
+        this.onMissing(chunk);
     return bad;
   }
 
-  /** Whether the chunk lacks copies, and this node is among the best places for them. */
-  private shouldCopy({ id, holders }: Chunk): boolean {
-    const { placement, deps } = this;
-    const lacking = placement.copyCount - holders.filter((node) => placement.counts(node)).length;
-    if (lacking <= 0) return false;
-    return placement.order(id, holders).slice(0, lacking).includes(deps.self);
+  /** Reads a file. Only parity can be wrong behind right checksums, so one of its stripes is computed again. */
+  private *isGood(file: FileOfRow, depth: CheckDepth): Task<boolean> {
+    if (!(yield* this.store.isWhole(file, depth))) return false;
+    const place = shardPlaceOf(file.id);
+    if (place === null || !isParity(place)) return true;
+    return yield* this.store.isParityRight(file, this.sourcesOf(file));
   }
 
-  /** Copies chunks here durably, and then registers this node as their holder. The caller holds the lock. */
-  private *restore(wanted: readonly Chunk[], report: RepairReport, move: Move | null): Task {
-    const isOwn = ({ holders }: Chunk): boolean => holders.includes(this.deps.self);
-    const bad = new Set(wanted.filter(isOwn).map(({ id }) => id));
-    // Other work may have listed a copy while this waited for the lock.
-    const chunks = this.chunksOf(wanted.map(({ id }) => id)).filter(
-      (chunk) => isOwn(chunk) === bad.has(chunk.id),
-    );
-    const durable: Chunk[] = [];
-    const width = this.mover.transferCount > 0 ? COPY_WIDTH.busy : COPY_WIDTH.idle;
-    yield* forEachTask(chunks, width, (chunk) => {
-      const work = isOwn(chunk) ? this.replace(chunk, report) : this.obtain(chunk, durable);
-      return this.attempt(work, chunk, report, move);
+  /** Makes files here durably, and then registers this node as their holder. The caller holds the lock. */
+  private *restore(wanted: readonly FileOfRow[], report: RepairReport, move: Move | null): Task {
+    const stateOf = (file: FileOfRow): string =>
+      shardPlaceOf(file.id) === null ? `${this.isOwn(file)}` : `${holdersOf(file)}`;
+    const planned = new Map(wanted.map((file) => [file.id, stateOf(file)]));
+    // Other work may have listed a file while this waited for the lock.
+    const files = this.withNewestRows(wanted).filter((file) => {
+      const isAsPlanned = stateOf(file) === planned.get(file.id);
+      if (!isAsPlanned && move === null) this.planAgain(file);
+      return isAsPlanned;
     });
-    yield* forEachTask(durable, LIST_WIDTH, (chunk) =>
-      this.attempt(this.list(chunk, report, move), chunk, report, move),
+    const durable: FileOfRow[] = [];
+    const width = this.mover.transferCount > 0 ? COPY_WIDTH.busy : COPY_WIDTH.idle;
+    yield* forEachTask(files, width, (file) => {
+      const work = this.isOwn(file) ? this.replace(file, report) : this.obtain(file, durable);
+      return this.attempt(work, file, report, move);
+    });
+    yield* forEachTask(durable, LIST_WIDTH, (file) =>
+      this.attempt(this.list(file, report, move), file, report, move),
     );
   }
 
-  private *attempt(work: Task, chunk: Chunk, report: RepairReport, move: Move | null): Task {
+  /** Has a chunk looked at again if another node has taken this shard's position, since a second one may be open. */
+  private planAgain(file: FileOfRow): void {
+    if (shardPlaceOf(file.id) === null || this.isOwn(file)) return;
+    if (this.contested.size < UNRESTORED_MAX) this.contested.add(file.chunk.id);
+    else this.hasOverflowed = true;
+  }
+
+  private *attempt(work: Task, file: FileOfRow, report: RepairReport, move: Move | null): Task {
     try {
       yield* work;
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       report.failed++;
-      if (error.code === "CHUNK_FULL") this.askStandIn(chunk);
-      if (move === null) yield* this.remember(chunk, error.code === "CHUNK_UNREADABLE");
+      if (error.code === "CHUNK_FULL") this.askStandIn(file);
+      if (move === null) yield* this.remember(file, error.code === "CHUNK_UNREADABLE");
       this.deps.mark("table.repair-failed", error.message);
     }
   }
 
-  private *replace(chunk: Chunk, report: RepairReport): Task {
-    yield* this.copy(chunk);
-    this.forget(chunk.id);
+  private *replace(file: FileOfRow, report: RepairReport): Task {
+    yield* this.store.copy(file, this.sourcesOf(file));
+    this.forget(file.id);
     report.repaired++;
-    this.deps.mark("table.repaired", `the copy of ${chunkName(chunk.id)} is replaced`);
+    this.deps.mark("table.repaired", `${fileText(file.id)} is replaced`);
   }
 
-  private *obtain(chunk: Chunk, durable: Chunk[]): Task {
-    if (yield* this.store.isWhole(chunk, { reads: true })) yield* this.store.adopt(chunk);
+  private *obtain(file: FileOfRow, durable: FileOfRow[]): Task {
+    if (yield* this.store.isWhole(file, { reads: true })) yield* this.store.adopt(file);
     else {
-      yield* this.copy(chunk);
-      const bytes = storedBytesOf(chunk.size, this.deps.settings.blockBytes);
-      this.store.recordSealed({ id: chunk.id, bytes });
+      yield* this.store.copy(file, this.sourcesOf(file));
+      const bytes = fileBytesOf(file, this.deps.settings.blockBytes);
+      this.store.recordSealed({ id: file.id, bytes });
     }
-    durable.push(chunk);
+    durable.push(file);
   }
 
-  private *remember({ id }: Chunk, isLost: boolean): Task {
+  private *remember({ id, chunk }: FileOfRow, isLost: boolean): Task {
     const isNew = !this.unrestored.has(id);
     if (isNew && this.unrestored.size >= UNRESTORED_MAX) {
       this.hasOverflowed = true;
@@ -310,12 +374,10 @@ export class Repairer {
     }
     this.unrestored.set(id, { isLost, triedMs: this.deps.monotonicMs() });
     // An under-replicated chunk needs no marker file, since the metadata records it across restarts.
-    if (isNew && !this.deps.read((rows) => rows.has(rowKeys.owed(id)) && !this.isListed(rows, id)))
-      yield* this.store.lane.call("markDamaged", id);
-  }
-
-  private isListed(rows: S3Rows, id: ChunkId): boolean {
-    return chunkAt(rows, id)?.holders.includes(this.deps.self) === true;
+    const isRecorded = (rows: S3Rows): boolean =>
+      rows.has(rowKeys.owed(chunk.id)) &&
+      !isFileListed(chunkAt(rows, chunk.id), id, this.deps.self);
+    if (isNew && !this.deps.read(isRecorded)) yield* this.store.lane.call("markDamaged", id);
   }
 
   private forget(id: ChunkId): void {
@@ -323,32 +385,72 @@ export class Repairer {
     if (this.unrestored.delete(id)) this.store.lane.call("unmarkDamaged", id);
   }
 
-  private *copy(chunk: Chunk): Task {
+  /** This node's own files come last: one may have the only intact version of some block. */
+  private sourcesOf(file: FileOfRow): ChunkSources {
     const { deps, placement } = this;
-    // This node's own copy comes last: it may have the only intact version of some block.
-    const isOther = (node: NodeId): boolean => node !== deps.self && deps.members().includes(node);
-    const others = placement.copySources(chunk.id, chunk.holders.filter(isOther));
-    const sources = chunk.holders.includes(deps.self) ? [...others, deps.self] : others;
-    yield* this.store.copy(chunk, sources);
+    const { id } = file.chunk;
+    const { holders, shards } = keptOn(file.chunk, (node) => deps.members().includes(node));
+    const others = placement.copySources(
+      id,
+      holders.filter((node) => node !== deps.self),
+    );
+    const own = holders.filter((node) => node === deps.self);
+    const down = shards.map(({ node }) => node).filter((node) => placement.isDown(node));
+    const isOwnCopyGood = file.id !== id;
+    return {
+      holders: isOwnCopyGood ? [...own, ...others] : [...others, ...own],
+      shards,
+      doubted: this.isOwn(file) ? [...down, deps.self] : down,
+    };
   }
 
-  private *list({ id, holders }: Chunk, report: RepairReport, move: Move | null): Task {
+  private *list(file: FileOfRow, report: RepairReport, move: Move | null): Task {
     const { deps, placement } = this;
-    invariant(!holders.includes(deps.self), "only a node without a listed copy asks to be listed");
+    const { id } = file.chunk;
+    invariant(!this.isOwn(file), "only a node without a listed copy asks to be listed");
     const guard = yield* this.sessions.open();
     invariant((this.lastGuard ?? "") < guard, "the floor passes the newest guard last");
     this.lastGuard = guard;
+    const shard = shardPlaceOf(file.id);
+    const replaces = shard === null ? this.displacedBy(file.chunk, move) : holdersOf(file);
+    // The previous release reads no `down`, and a row of copies alone needs none.
+    const [newest = file] = this.withNewestRows([file]);
+    const hasShards = shard !== null || newest.chunk.shards.length > 0;
+    const down = hasShards ? nodesOf(newest.chunk).filter((node) => placement.isDown(node)) : [];
+    yield* this.sessions.commit(
+      guard,
+      commit(deps, { kind: "placed", guard, chunk: id, node: deps.self, replaces, shard, down }),
+    );
+    this.forget(file.id);
+    if (shard !== null && move === null)
+      for (const each of this.withNewestRows([file])) this.planAgain(each);
+    report.copied++;
+    const text =
+      shard === null
+        ? `${chunkName(id)} has a new copy here`
+        : `${fileText(file.id)} is built here`;
+    deps.mark("table.copied", text);
+  }
+
+  /** Returns the holders of which a new copy replaces one, if the chunk has all its copies. */
+  private displacedBy({ id, holders }: Chunk, move: Move | null): NodeId[] {
+    const { placement } = this;
     const gone = holders.filter((node) => node === move?.lacking || placement.isGone(node));
     const leaving = holders.filter((node) => !placement.staying().includes(node));
     const spare = move === null ? leaving : placement.displaced(id, holders);
     // Replace a holder that is gone before one whose copy is still readable.
-    const replaces = gone.length > 0 ? gone : spare;
-    yield* this.sessions.commit(
-      guard,
-      commit(deps, { kind: "placed", guard, chunk: id, node: deps.self, replaces }),
-    );
-    this.forget(id);
-    report.copied++;
-    deps.mark("table.copied", `${chunkName(id)} has a new copy here`);
+    return gone.length > 0 ? gone : spare;
   }
+}
+
+/** The nodes that are listed for this very file: those with a copy, or the one with this shard. */
+const holdersOf = ({ id, chunk }: FileOfRow): readonly NodeId[] =>
+  id === chunk.id
+    ? chunk.holders
+    : chunk.shards.filter((shard) => shardIdOf(id, shard) === id).map(({ node }) => node);
+
+/** The nodes that have a file of the same form. */
+function siblingsOf({ id, chunk }: FileOfRow): readonly NodeId[] {
+  const place = shardPlaceOf(id);
+  return nodesOfForm(chunk, place && codeOf(place));
 }

@@ -11,7 +11,7 @@ import { EngineError } from "../../../base/errors.ts";
 import { parentFolder } from "../../../host/files.ts";
 import { type Future, spawn, type Task, TaskMutex, whenAll } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
-import { CHECKSUM_BYTES } from "../blocks.ts";
+import { blockBytesIn, CHECKSUM_BYTES } from "../blocks.ts";
 import type { S3Deps } from "../deps.ts";
 import { BlockPool } from "../transfer/block-pool.ts";
 import { SealBatcher, type SealSteps } from "./seal-groups.ts";
@@ -50,8 +50,6 @@ export const isShardName = (name: string): boolean => /^[0-9a-f]{2}$/.test(name)
 
 export class DiskChunks {
   readonly deps: ChunkDeps;
-  /** The bytes of a whole block on disk. */
-  readonly stride: number;
   readonly groups: SealBatcher;
   readonly freeSpace: ChunkSpace;
   readonly spare: BlockPool;
@@ -70,8 +68,12 @@ export class DiskChunks {
     this.suffix = lane === 0 ? "" : `.${lane}`;
     this.deps = deps;
     this.groups = new SealBatcher(deps);
-    this.stride = deps.settings.blockBytes + CHECKSUM_BYTES;
-    this.spare = spare ?? new BlockPool(deps, this.stride);
+    this.spare = spare ?? new BlockPool(deps, deps.settings.blockBytes + CHECKSUM_BYTES);
+  }
+
+  /** The bytes of a file's whole block on disk. */
+  strideOf(id: ChunkId): number {
+    return blockBytesIn(id, this.deps.settings.blockBytes) + CHECKSUM_BYTES;
   }
 
   /** Marks the disk as out of use, and fails whatever waits for it. */
@@ -132,9 +134,10 @@ export class DiskChunks {
   *read(id: ChunkId, index: number): Task<Uint8Array | null> {
     const { files } = this.deps;
     const path = chunkPath(id);
-    const at = index * this.stride;
+    const stride = this.strideOf(id);
+    const at = index * stride;
     try {
-      const length = Math.min(this.stride, files.size(path) - at);
+      const length = Math.min(stride, files.size(path) - at);
       if (length <= 0) return null;
       const block = this.spare.take(length);
       const reading = files.read(path, at, block);
@@ -154,7 +157,8 @@ export class DiskChunks {
     const path = chunkPath(id);
     const block = this.spare.take(length);
     try {
-      if (files.readCached(path, index * this.stride, block, 0, length) === length) return block;
+      if (files.readCached(path, index * this.strideOf(id), block, 0, length) === length)
+        return block;
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
     } finally {
@@ -245,7 +249,7 @@ export class ChunkDraft implements SealSteps {
    */
   write(index: number, block: Uint8Array): Future<void> {
     if (index === 0) this.chunks.groups.expect(this);
-    const from = index * this.chunks.stride;
+    const from = index * this.chunks.strideOf(this.id);
     const { newest } = this;
     if (newest?.run.to === from && !newest.run.hasBegun) {
       newest.run.blocks.push(block);
@@ -260,11 +264,11 @@ export class ChunkDraft implements SealSteps {
     return written;
   }
 
-  /** Writes the last block. Returns when the chunk is durable. Replaces any copy. */
+  /** Writes the last block, unless it is empty. Returns when the chunk is durable. Replaces any copy. */
   *seal(index: number, block: Uint8Array): Task {
     const { chunks } = this;
     try {
-      this.write(index, block);
+      if (block.length > 0) this.write(index, block);
       yield* whenAll([...this.writing]);
       yield* this.guarded(chunks.groups.seal(this));
     } catch (error) {
@@ -305,7 +309,7 @@ export class ChunkDraft implements SealSteps {
     const { files } = this.chunks.deps;
     yield* this.turns.hold(this.guarded(this.writeRun(run)));
     const passes = (blockCount: number): boolean =>
-      run.to % (blockCount * this.chunks.stride) < run.to - run.from;
+      run.to % (blockCount * this.chunks.strideOf(this.id)) < run.to - run.from;
     if (passes(WRITEBACK_EVERY_BLOCKS)) files.startWriteback(this.path);
     if (passes(SYNC_EVERY_BLOCKS)) yield* this.guarded(this.syncContent());
   }

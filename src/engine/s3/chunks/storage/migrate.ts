@@ -10,10 +10,12 @@ import { forEachTask, type Task, type TaskMutex } from "../../../host/task.ts";
 import type { Space } from "../../../store/os/file-system.ts";
 import { text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
+import { chunkAt } from "../../metadata/chunk-table.ts";
+import { chunkOfFile, shardIdOf, shardPlaceOf } from "../../metadata/codes.ts";
+import { keptOn } from "../../metadata/layout.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
-import { CHECKSUM_BYTES } from "../blocks.ts";
-import { chunkAt } from "../chunk-rows.ts";
-import { disksDigest, type S3Deps } from "../deps.ts";
+import { CHECKSUM_BYTES, type ChunkFile, fileOf } from "../blocks.ts";
+import { type ChunkSources, disksDigest, type S3Deps } from "../deps.ts";
 import { RETRY_MS } from "../repair/repair.ts";
 import type { ChunkStore } from "./store.ts";
 
@@ -114,24 +116,33 @@ export class DiskMigrator {
   }
 
   private *settle(id: ChunkId): Task {
-    const { size, sources } = this.copiesOf(id);
-    yield* this.store.lane.call("settle", id, size, sources);
+    const { file, sources } = this.sourcesOf(id);
+    yield* this.store.lane.call("settle", id, file, sources);
   }
 
   private *moveRow(id: ChunkId): Task {
     const { store } = this;
-    const { size, sources } = this.copiesOf(id);
-    const bytes = size ?? (store.small.read(id)?.length ?? 0) - CHECKSUM_BYTES;
-    if (bytes > 0 && store.small.has(id)) yield* store.copy({ id, size: bytes }, sources);
+    const { file, sources } = this.sourcesOf(id);
+    const chunk = { id, size: file?.size ?? (store.small.read(id)?.length ?? 0) - CHECKSUM_BYTES };
+    if (chunk.size > 0 && store.small.has(id)) yield* store.copy({ ...chunk, chunk }, sources);
   }
 
-  /** Returns a chunk's size and sources. A chunk without a row moves too: a command or a backup may still need it. */
-  private copiesOf(id: ChunkId): { readonly size: number | null; readonly sources: NodeId[] } {
+  /** Returns a file and its sources, itself first. One without a row moves too: a command or a backup may still need it. */
+  private sourcesOf(id: ChunkId): {
+    readonly file: ChunkFile | null;
+    readonly sources: ChunkSources;
+  } {
     const { deps } = this;
-    const row = deps.read((rows) => chunkAt(rows, id));
-    const others = deps
-      .members()
-      .filter((node) => node !== deps.self && row?.holders.includes(node));
-    return { size: row?.size ?? null, sources: [deps.self, ...others] };
+    const { self } = deps;
+    const row = deps.read((rows) => chunkAt(rows, chunkOfFile(id)));
+    const isOther = (node: NodeId): boolean => node !== self && deps.members().includes(node);
+    const { holders, shards } = keptOn(row ?? { holders: [], shards: [] }, isOther);
+    const place = shardPlaceOf(id);
+    const otherShards = shards.filter((shard) => shardIdOf(id, shard) !== id);
+    const sources =
+      place === null
+        ? { holders: [self, ...holders], shards, doubted: [] }
+        : { holders, shards: [{ ...place, node: self }, ...otherShards], doubted: [] };
+    return { file: row && fileOf(row, id, deps.settings.blockBytes), sources };
   }
 }

@@ -5,16 +5,23 @@
  */
 
 import { EngineError } from "../../../base/errors.ts";
-import type { NodeId } from "../../../base/ids.ts";
 import { totalSpace, usableInodes } from "../../../host/disks.ts";
 import { CALL_TIMEOUT_MS, sleep } from "../../../host/host.ts";
 import type { Pipe } from "../../../host/pipe.ts";
 import { forEachTask, type Task } from "../../../host/task.ts";
 import type { Space } from "../../../store/os/file-system.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../../wire/messages.ts";
+import { shardPlaceOf } from "../../metadata/codes.ts";
 import { type ChunkId, counterOf, FIRST_CHUNK } from "../../metadata/schema.ts";
-import { type ChunkRef, isValidBlock, requireIntact, storedBytesOf } from "../blocks.ts";
-import type { S3Deps, TransferContext } from "../deps.ts";
+import {
+  type ChunkFile,
+  type ChunkRef,
+  fileBytesOf,
+  isValidBlock,
+  requireIntact,
+  storedBytesOf,
+} from "../blocks.ts";
+import type { ChunkSources, S3Deps, TransferContext } from "../deps.ts";
 import {
   ACK,
   type CheckDepth,
@@ -27,7 +34,7 @@ import {
   type StoredChunk,
   WRITTEN_SLOT,
 } from "../lane.ts";
-import { BlockReader } from "../transfer/reader.ts";
+import { BlockReader } from "../transfer/block-reader.ts";
 import { isShardName } from "./chunks.ts";
 import { IDS_PER_PAGE, SmallChunks } from "./small.ts";
 import { AMPLE_SPACE_BYTES, ChunkSpace, diskFull, diskReserveOf, isShortOfSpace } from "./space.ts";
@@ -113,6 +120,7 @@ export class ChunkStore {
   *answer(body: WireRequest): Task<Answer> {
     const needsFiles =
       body.kind === "chunk.abandon" ||
+      body.kind === "chunk.files" ||
       (body.kind === "chunk.write" && !isSmallWrite(body, this.deps.small.bytesMax));
     if (needsFiles) return yield* this.askLane(body);
     const isFirstBlock = body.kind !== "chunk.read" || body.index === 0;
@@ -225,7 +233,7 @@ export class ChunkStore {
   *lacking<T extends ChunkRef>(chunks: readonly T[]): Task<T[]> {
     const bytes = yield* this.bytesOf(chunks.map(({ id }) => id));
     const { blockBytes } = this.deps.settings;
-    return chunks.filter(({ size }, at) => bytes[at] !== storedBytesOf(size, blockBytes));
+    return chunks.filter((file, at) => bytes[at] !== fileBytesOf(file, blockBytes));
   }
 
   *isWhole(chunk: ChunkRef, depth: CheckDepth): Task<boolean> {
@@ -238,8 +246,13 @@ export class ChunkStore {
     return true;
   }
 
-  /** Makes a durable copy, each block from the first of these nodes that has it intact. */
-  *copy(chunk: ChunkRef, sources: readonly NodeId[]): Task {
+  /** Whether a random stripe of a parity shard is what the chunk's data gives. */
+  *isParityRight(file: ChunkFile, sources: ChunkSources): Task<boolean> {
+    return yield* this.laneOf(file).call("isParityRight", file, this.deps.random(), sources);
+  }
+
+  /** Makes a durable copy or shard, each block from the first of these sources that has it intact. */
+  *copy(chunk: ChunkFile, sources: ChunkSources): Task {
     const { deps, small } = this;
     if (!this.isSmall(chunk)) return yield* this.laneOf(chunk).call("copy", chunk, sources);
     // A damaged copy in the other form (row or file) would hide the new copy.
@@ -249,7 +262,10 @@ export class ChunkStore {
       return;
     }
     if (!small.freeSpace.has(storedBytesOf(chunk.size, deps.settings.blockBytes))) throw diskFull();
-    yield* small.write(chunk.id, yield* new BlockReader(this.mover).read(chunk, 0, sources));
+    yield* small.write(
+      chunk.id,
+      yield* new BlockReader(this.mover).read(chunk, 0, sources.holders),
+    );
     yield* this.lane.call("remove", [chunk.id]);
   }
 
@@ -274,8 +290,8 @@ export class ChunkStore {
     this.recordSealed(stored);
   }
 
-  private isSmall({ size }: ChunkRef): boolean {
-    return size <= this.deps.small.bytesMax;
+  private isSmall({ id, size }: ChunkRef): boolean {
+    return size <= this.deps.small.bytesMax && shardPlaceOf(id) === null;
   }
 
   private *askLane(body: WireRequest): Task<Answer> {

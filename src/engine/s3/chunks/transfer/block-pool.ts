@@ -1,9 +1,10 @@
 /**
- * A pool of block buffers. A new buffer costs page faults and zeroing, about as much as reading a
+ * A pool of buffers for whole blocks of data and of parity. A new buffer costs page faults and zeroing, about as much as reading a
  * block. Hot path.
  */
 import { FREED_BYTES_MIN, freeBuffer } from "../../../base/bytes.ts";
 import type { Host } from "../../../host/host.ts";
+import { CHECKSUM_BYTES } from "../blocks.ts";
 
 /** The most buffers in the pool: as many as one transfer has in flight. */
 const SPARE_COUNT_MAX = 32;
@@ -24,12 +25,14 @@ export class BlockPool {
   }
 
   /** Returns a buffer. It may hold another object's data, so the caller must fill all that it uses. */
-  take(length: number): Uint8Array {
-    if (length !== this.blockLength || length < FREED_BYTES_MIN) return new Uint8Array(length);
-    const block = this.spare.pop() ?? new Uint8Array(length);
+  readonly take = (length: number): Uint8Array => {
+    const isWhole = length === this.blockLength || length === this.blockLength + CHECKSUM_BYTES;
+    if (!isWhole || length < FREED_BYTES_MIN) return new Uint8Array(length);
+    const at = this.spare.findLastIndex((each) => each.length === length);
+    const [block = new Uint8Array(length)] = at < 0 ? [] : this.spare.splice(at, 1);
     this.lent.set(block.buffer, block);
     return block;
-  }
+  };
 
   /** Returns a piece's buffer to the pool, or frees it if it is not from `take`. Nobody may read it afterwards. */
   release(piece: Uint8Array): void {

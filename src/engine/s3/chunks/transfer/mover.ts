@@ -3,11 +3,16 @@
  * thread has one for small bodies.
  */
 
-import type { NodeId } from "../../../base/ids.ts";
 import { LISTED_WAITS_MAX, type ListedWait } from "../../../base/waits.ts";
 import { TransferQueue } from "../../../host/transfer-queue.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
-import type { CachedBlocks, ChunkRouter, MoverDeps, WaitingTransfer } from "../deps.ts";
+import type {
+  CachedBlocks,
+  ChunkRouter,
+  ChunkSources,
+  MoverDeps,
+  WaitingTransfer,
+} from "../deps.ts";
 import { BlockPool } from "./block-pool.ts";
 import { ChunkReader, type ChunkSpan } from "./reader.ts";
 import { StoreSpeeds } from "./store-paces.ts";
@@ -43,8 +48,8 @@ export class ChunkMover {
     return new ChunkWriter(this, chunk, new TransferWindow(this.deps, this.shareOf));
   }
 
-  /** Opens a reader. `firstSources` are the holders of the first span, if the caller knows them. */
-  openReader(spans: readonly ChunkSpan[], firstSources?: readonly NodeId[]): ChunkReader {
+  /** Opens a reader. `firstSources` are the files of the first span, if the caller knows them. */
+  openReader(spans: readonly ChunkSpan[], firstSources?: ChunkSources): ChunkReader {
     return new ChunkReader(this, spans, new TransferWindow(this.deps, this.shareOf), firstSources);
   }
 

@@ -1,31 +1,20 @@
 /**
  * Reads byte ranges of chunks, block by block, with read-ahead. Every block is verified before it
- * is handed on. If a holder fails, is slow or returns a damaged block, the same block is read from
- * the next holder, so a download survives the loss of a replica in mid-stream.
+ * is handed on. A download survives the loss of a node, and a move or a conversion of its chunk, in mid-stream.
  */
 
 import { EngineError } from "../../../base/errors.ts";
-import type { NodeId } from "../../../base/ids.ts";
-import { adaptiveTimeout, decayedPeakMs, recordResponse } from "../../../base/progress.ts";
-import { waitAtMost } from "../../../host/host.ts";
-import { Future, spawn, type Task, waiterOf, whenAny } from "../../../host/task.ts";
-import type { Answer } from "../../../wire/messages.ts";
+import { invariant } from "../../../base/invariant.ts";
+import { Future, spawn, type Task } from "../../../host/task.ts";
 import { manifestRow, PartList } from "../../metadata/manifest.ts";
 import { inlineDataOf } from "../../metadata/objects.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
-import {
-  type ChunkId,
-  chunkName,
-  type ObjectVersion,
-  rowKeys,
-  type S3Part,
-} from "../../metadata/schema.ts";
-import { blockLengthOf, type ChunkRef, dataOf, isValidBlock } from "../blocks.ts";
-import type { TransferContext, WaitingTransfer } from "../deps.ts";
+import { type ChunkId, type ObjectVersion, rowKeys, type S3Part } from "../../metadata/schema.ts";
+import { blockCountOf, type ChunkRef, dataOf } from "../blocks.ts";
+import type { ChunkSources, TransferContext } from "../deps.ts";
+import { LayoutReader, stripeWidthOf } from "./layout-reader.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
-/** After this long, a block is also requested from the next holder, unless that holder is as slow. */
-const SLOW_MS = 1_000;
 const REMEMBERED_BYTES_MAX = 16 * 1_024 * 1_024;
 /** A part list is cached only from this length on. A shorter list costs no more to read than the object's row. */
 const REMEMBERED_PARTS_MIN = 256;
@@ -96,101 +85,24 @@ export function chunkSpans(
   return spans;
 }
 
-/** Reads the blocks of one download or copy. */
-export class BlockReader {
-  private readonly parts: TransferContext;
-  /** The other nodes that have failed this reader. It asks them last. */
-  private readonly avoided = new Set<NodeId>();
-
-  constructor(parts: TransferContext) {
-    this.parts = parts;
-  }
-
-  /** One verified block, from the first of these nodes that has it. Throws if none has. */
-  *read(chunk: ChunkRef, index: number, holders: readonly NodeId[]): Task<Uint8Array> {
-    const { avoided } = this;
-    const { deps } = this.parts;
-    const { id } = chunk;
-    const sources = holders.toSorted((a, b) => Number(avoided.has(a)) - Number(avoided.has(b)));
-    const waiting = new Map<NodeId, Future<Answer>>();
-    const listed: WaitingTransfer = {
-      request: "S3 read",
-      sinceMs: deps.monotonicMs(),
-      wait: () => ({
-        reason: "chunk-block",
-        subject: `${index} of chunk ${chunkName(id)}`,
-        from: [...waiting.keys()],
-        leftMs: waiterOf([...waiting.values()]).wait()?.leftMs ?? null,
-      }),
-    };
-    let isUnreachable = false;
-    for (let next = 0; next < sources.length || waiting.size > 0; next++) {
-      const source = sources[next];
-      if (source !== undefined) waiting.set(source, this.ask(source, id, index));
-      const any = whenAny([...waiting.values()]);
-      any.awaits = listed;
-      this.parts.waiting.add(listed);
-      if (source === undefined) yield* any;
-      else if (!(yield* waitAtMost(deps, this.slowMs(sources[next + 1] ?? source), any)))
-        this.failed(source, true);
-      this.parts.waiting.delete(listed);
-      for (const [node, call] of waiting) {
-        if (!call.isDone) continue;
-        waiting.delete(node);
-        const answer = call.result();
-        if (answer.kind !== "chunk.block") {
-          isUnreachable = true;
-          this.failed(node);
-          continue;
-        }
-        const { block } = answer;
-        if (block !== null && isValidBlock(chunk, index, block, deps.settings.blockBytes))
-          return block;
-        const fault = block === null ? "missing" : "damaged";
-        deps.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
-        deps.call(node, { kind: "chunk.suspect", id });
-      }
-    }
-    throw new EngineError(
-      isUnreachable ? "UNAVAILABLE" : "CHUNK_UNREADABLE",
-      `no intact copy of block ${index} of chunk ${chunkName(id)} on ${sources.join(", ")}`,
-    );
-  }
-
-  private ask(source: NodeId, id: ChunkId, index: number): Future<Answer> {
-    const { deps, paces } = this.parts;
-    const askedMs = deps.monotonicMs();
-    const call = deps.call(source, { kind: "chunk.read", id, index });
-    call.onDone(() => {
-      const nowMs = deps.monotonicMs();
-      if (call.result().kind === "chunk.block")
-        recordResponse(paces.of(source).readTime, nowMs - askedMs, nowMs);
-    });
-    return call;
-  }
-
-  /** Returns how long to wait for a block before also requesting it from the holder `next`. */
-  private slowMs(next: NodeId): number {
-    const { deps, paces } = this.parts;
-    return adaptiveTimeout(SLOW_MS, decayedPeakMs(paces.of(next).readTime, deps.monotonicMs()));
-  }
-
-  private failed(node: NodeId, isSlow = false): void {
-    if (node !== this.parts.deps.self) this.avoided.add(node);
-    this.parts.router.failed(node, isSlow);
-  }
-}
-
-/** A block that a reader needs, and the nodes that have its chunk. */
-type PlannedBlock = {
-  readonly span: ChunkSpan;
-  readonly index: number;
-  readonly holders: Future<readonly NodeId[]>;
+/** Where the chunk of a span is, and the newest read of its blocks `[from, to)`, which is at most a stripe. */
+type Located = {
+  sources: Future<ChunkSources>;
+  run: { readonly from: number; readonly to: number; readonly blocks: Future<Uint8Array[]> } | null;
 };
+
+/** A block that a reader needs. */
+type PlannedBlock = { readonly span: ChunkSpan; readonly index: number; readonly located: Located };
+
+/** A text that is equal for the same files, in whichever order they are asked. */
+const listingOf = ({ holders, shards }: ChunkSources): string =>
+  [...holders, ...shards.map(({ dataCount, position, node }) => `${dataCount} ${position} ${node}`)]
+    .sort()
+    .join();
 
 export class ChunkReader {
   private readonly parts: TransferContext;
-  private readonly blocks: BlockReader;
+  private readonly layouts: LayoutReader;
   private readonly window: TransferWindow;
   private readonly planned: Generator<PlannedBlock, void>; // the block reads that have not started
   private readonly ahead: Future<Uint8Array>[] = []; // the block reads in flight, in order
@@ -199,10 +111,10 @@ export class ChunkReader {
     parts: TransferContext,
     spans: readonly ChunkSpan[],
     window: TransferWindow,
-    firstSources?: readonly NodeId[],
+    firstSources?: ChunkSources,
   ) {
     this.parts = parts;
-    this.blocks = new BlockReader(parts);
+    this.layouts = new LayoutReader(parts);
     this.window = window;
     this.planned = this.plan(spans, firstSources);
   }
@@ -213,7 +125,7 @@ export class ChunkReader {
     if (this.ahead.length === 0 && this.parts.files !== null) {
       const { done, value } = this.planned.next();
       if (done === true) return null;
-      const cached = this.cachedPiece(value, yield* value.holders);
+      const cached = this.cachedPiece(value, yield* value.located.sources);
       if (cached !== null) return cached;
       this.ahead.push(spawn(this.piece(value)));
     }
@@ -228,35 +140,55 @@ export class ChunkReader {
 
   private *plan(
     spans: readonly ChunkSpan[],
-    firstSources?: readonly NodeId[],
+    firstSources?: ChunkSources,
   ): Generator<PlannedBlock, void> {
     const { blockBytes } = this.parts.deps.settings;
     for (const span of spans) {
-      const holders =
+      const sources =
         span === spans[0] && firstSources !== undefined
-          ? new Future<readonly NodeId[]>().resolve(firstSources)
+          ? new Future<ChunkSources>().resolve(firstSources)
           : spawn(this.parts.router.sourcesOf(span.id));
+      const located = { sources, run: null };
       for (let index = Math.floor(span.from / blockBytes); index * blockBytes < span.to; index++)
-        yield { span, index, holders };
+        yield { span, index, located };
     }
   }
 
-  private cachedPiece(planned: PlannedBlock, sources: readonly NodeId[]): Uint8Array | null {
-    const { deps, files } = this.parts;
-    const { span, index } = planned;
-    const { blockBytes } = deps.settings;
-    if (files === null || sources[0] !== deps.self) return null;
-    const block = files.readCached(span.id, index, blockLengthOf(span.size, index, blockBytes));
-    const isGood = block !== null && isValidBlock(span, index, block, blockBytes);
-    return isGood ? this.wantedPartOf(block, planned) : null;
+  private cachedPiece(planned: PlannedBlock, { holders }: ChunkSources): Uint8Array | null {
+    if (holders[0] !== this.parts.deps.self) return null;
+    const block = this.layouts.blocks.cached(planned.span, planned.index);
+    return block && this.wantedPartOf(block, planned);
   }
 
   private *piece(planned: PlannedBlock): Task<Uint8Array> {
-    const sources = yield* planned.holders;
-    const askedMs = this.parts.deps.monotonicMs();
-    const block = yield* this.blocks.read(planned.span, planned.index, sources);
+    const { deps } = this.parts;
+    const { span, index, located } = planned;
+    const width = stripeWidthOf(yield* located.sources);
+    const askedMs = deps.monotonicMs();
+    if (located.run === null || index < located.run.from || index >= located.run.to) {
+      const stripeEnd = (Math.floor(index / width) + 1) * width;
+      const to = Math.min(stripeEnd, blockCountOf(span.to, deps.settings.blockBytes));
+      located.run = { from: index, to, blocks: spawn(this.readRun(planned, to)) };
+    }
+    const { from, blocks } = located.run;
+    const block = (yield* blocks)[index - from];
+    invariant(block !== undefined, "a read returns every block of its range");
     this.window.arrived(askedMs);
     return this.wantedPartOf(block, planned);
+  }
+
+  /** Reads the blocks from a planned one up to `to`. After a failure it follows the chunk, if that has moved. */
+  private *readRun({ span, index, located }: PlannedBlock, to: number): Task<Uint8Array[]> {
+    for (let sources = yield* located.sources; ; )
+      try {
+        return yield* this.layouts.read(span, index, to, sources);
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        const newer = yield* this.parts.router.sourcesOf(span.id);
+        if (listingOf(newer) === listingOf(sources)) throw error;
+        sources = newer;
+        located.sources = new Future<ChunkSources>().resolve(newer);
+      }
   }
 
   private wantedPartOf(block: Uint8Array, { span, index }: PlannedBlock): Uint8Array {

@@ -8,7 +8,7 @@ import { forEachTask, type Task } from "../../../host/task.ts";
 import { chunkName } from "../../metadata/schema.ts";
 import { blockCountOf, type ChunkRef } from "../blocks.ts";
 import type { TransferContext } from "../deps.ts";
-import { BlockReader } from "./reader.ts";
+import { BlockReader } from "./block-reader.ts";
 
 /** The stores that one write has left out or dropped as slow. They may have recovered since. */
 export class Standbys {

@@ -52,11 +52,11 @@ export class TransferWindow {
     return decayedPeakMs(this.blockTime, this.deps.monotonicMs());
   }
 
-  /** Records the arrival of a block that was sent or requested at `sinceMs`. */
-  arrived(sinceMs: number): void {
+  /** Records the arrival of blocks that were sent or requested at `sinceMs`. */
+  arrived(sinceMs: number, blockCount = 1): void {
     const nowMs = this.deps.monotonicMs();
     this.shortestMs = Math.min(this.shortestMs ?? Number.POSITIVE_INFINITY, nowMs - sinceMs);
     recordResponse(this.blockTime, nowMs - sinceMs, nowMs);
-    recordBulkAck(this.window, this.deps.settings.blockBytes, nowMs);
+    recordBulkAck(this.window, blockCount * this.deps.settings.blockBytes, nowMs);
   }
 }

@@ -2,6 +2,9 @@
  * Streams one chunk from a gateway to its chunk stores. Blocks go to all targets at once, within a
  * window. The last block seals the chunk, and its acknowledgement means that the copy is durable.
  * A store that fails or falls behind is dropped. If too few are left, a standby gets a copy at the end.
+ *
+ * A chunk with a code goes out as shards instead, a stripe at a time, unless one of their stores is slow.
+ * If the shards that were finished would not survive a lost disk or zone, they are decoded into copies.
  */
 
 import { EngineError } from "../../../base/errors.ts";
@@ -9,21 +12,19 @@ import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { adaptiveTimeout } from "../../../base/progress.ts";
 import type { Wait } from "../../../base/waits.ts";
+import type { Topology } from "../../../base/zones.ts";
 import { waitAtMost } from "../../../host/host.ts";
 import { Future, type Task, until, type Waiter } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
-import { type Chunk, type ChunkId, chunkName } from "../../metadata/schema.ts";
-import { CHECKSUM_BYTES, finishBlock } from "../blocks.ts";
-import {
-  type ChunkRouter,
-  type MoverDeps,
-  SMALL_CHUNK_BYTES,
-  type TransferContext,
-  type WaitingTransfer,
-} from "../deps.ts";
+import { codeOf, shardIdOf } from "../../metadata/codes.ts";
+import { vitalZones } from "../../metadata/layout.ts";
+import { type ChunkId, chunkName, type Shard, type WrittenChunk } from "../../metadata/schema.ts";
+import type { ChunkRouter, MoverDeps, TransferContext, WaitingTransfer } from "../deps.ts";
 import type { BlockPool } from "./block-pool.ts";
+import { ChunkReader } from "./reader.ts";
 import { Standbys } from "./standbys.ts";
 import type { StoreSpeed } from "./store-paces.ts";
+import { StripeBuffer } from "./stripe-buffer.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
 /** The time for which stores beyond the required number may delay a chunk, before they are dropped. */
@@ -36,7 +37,6 @@ const LAG_SHARE = 0.5;
 const CONGESTED_MS = 1_000;
 /** An upload on congested links keeps its place in the queue for this many blocks: a usual part. */
 const TICKET_BLOCKS = 32;
-const NO_BUFFER = new Uint8Array(0);
 
 /** A newly allocated chunk: its ID, the nodes to write it to, and how many of them must acknowledge it. */
 export type NewChunk = {
@@ -47,10 +47,15 @@ export type NewChunk = {
   readonly ackCount: number;
   /** The only target in a second zone. It is dropped if it fails, but not for being slow. */
   readonly requiredTarget: NodeId | null;
+  /** All shards of the chunk's code, to be written in the place of those copies, or null. */
+  readonly coded: { readonly shards: readonly Shard[]; readonly places: Topology } | null;
 };
 
 type Target = {
   readonly node: NodeId;
+  /** The target's shard, or null if it gets a whole copy. */
+  readonly shard: Shard | null;
+  readonly file: ChunkId;
   readonly pace: StoreSpeed;
   pending: number; // blocks that the store has not answered
   /** How long the upload has waited for this store after enough others had answered. */
@@ -61,9 +66,13 @@ type Target = {
 
 export class ChunkWriter {
   readonly id: ChunkId;
+  private readonly context: TransferContext;
+  private readonly plan: NewChunk;
+  private readonly isCoded: boolean;
   private readonly deps: MoverDeps;
   private readonly waiting: Set<WaitingTransfer>;
   private readonly router: ChunkRouter;
+  /** How many stores the writer waits for without a limit. */
   private readonly ackCount: number;
   private readonly requiredTarget: NodeId | null;
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
@@ -74,11 +83,7 @@ export class ChunkWriter {
   /** This upload's place in `uploads`, or null while it has met no congested link. */
   private ticket: number | null = null;
   private readonly spare: BlockPool;
-  /** The next block. Only its first `heldBytes` are this chunk's: the rest may be another client's data. */
-  private buffer: Uint8Array = NO_BUFFER;
-  private heldBytes = 0;
-  private size = 0; // the bytes of the chunk so far
-  private index = 0; // the index of the next block
+  private readonly stripe: StripeBuffer;
   private readonly startedMs: number;
   /** How long the upload has waited for lagging stores after enough others had answered. */
   private laggedMs = 0;
@@ -86,64 +91,75 @@ export class ChunkWriter {
 
   constructor(context: TransferContext, chunk: NewChunk, window: TransferWindow) {
     const { deps, router, paces, uploads, spare } = context;
+    const isAnySlow = chunk.coded?.shards.some(({ node }) => paces.of(node).isSlow);
+    const shards = chunk.coded === null || isAnySlow ? [] : chunk.coded.shards;
+    const code = shards[0] === undefined ? null : codeOf(shards[0]);
     this.id = chunk.id;
+    this.context = context;
+    this.plan = chunk;
+    this.isCoded = code !== null;
+    this.stripe = new StripeBuffer(chunk.id, code, deps.settings.blockBytes, spare);
     this.deps = deps;
     this.startedMs = deps.monotonicMs();
     this.router = router;
     this.waiting = context.waiting;
-    this.ackCount = chunk.ackCount;
-    this.requiredTarget = chunk.requiredTarget;
+    this.ackCount = code?.dataCount ?? chunk.ackCount;
+    this.requiredTarget = code === null ? chunk.requiredTarget : null;
     this.window = window;
     this.uploads = uploads;
     this.spare = spare;
     this.standbys = new Standbys(context, chunk.standbys);
-    this.targets = chunk.targets.map((node) => ({
+    const targetOf = (node: NodeId, shard: Shard | null): Target => ({
       node,
+      shard,
+      file: shard === null ? chunk.id : shardIdOf(chunk.id, shard),
       pace: paces.of(node),
       pending: 0,
       laggedMs: 0,
       lastCall: null,
       failure: null,
-    }));
+    });
+    this.targets =
+      code === null
+        ? chunk.targets.map((node) => targetOf(node, null))
+        : shards.map((shard) => targetOf(shard.node, shard));
     for (const target of this.targets) if (this.isSkipped(target)) this.dropSlow(target);
   }
 
   /** Appends a copy of the data. Waits while the window is full. */
   *write(data: Uint8Array): Task<void> {
-    const { blockBytes } = this.deps.settings;
     for (let rest = data; rest.length > 0; ) {
-      // A full block is held until more data comes, because it may be the last one.
-      if (this.heldBytes === blockBytes) {
+      // A full stripe is held until more data comes, because it may be the last one.
+      if (this.stripe.isFull) {
         yield* this.drainTo(0, this.window);
         if (this.ticket === null && this.window.slowestMs < CONGESTED_MS) this.send(false);
         else yield* this.sendQueued();
       }
-      const piece = rest.subarray(0, blockBytes - this.heldBytes);
-      this.makeRoom(this.heldBytes + piece.length);
-      this.buffer.set(piece, this.heldBytes);
-      this.heldBytes += piece.length;
-      this.size += piece.length;
-      rest = rest.subarray(piece.length);
+      rest = rest.subarray(this.stripe.add(rest));
     }
   }
 
-  /** Sends the last block, and waits until enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE. */
-  *finish(): Task<Chunk> {
+  /** Sends the last block, and waits until enough files are durable. Throws CHUNK_FULL or UNAVAILABLE. */
+  *finish(): Task<WrittenChunk> {
+    const { size, width } = this.stripe;
+    const isLongEnough = !this.isCoded || size >= width * this.deps.settings.blockBytes;
+    invariant(isLongEnough, "a coded chunk has a whole block for each data shard");
     yield* this.drainTo(0);
     this.send(true);
     yield* this.drainTo(0);
     for (const { pace, laggedMs } of this.live())
       if (laggedMs <= BRIEF_LAG_MS + LAG_SHARE * this.neededMs()) pace.keptUp();
       else pace.wasLate(this.startedMs, this.deps.monotonicMs());
+    if (this.isCoded) return yield* this.finishShards();
     const holders = this.live().map(({ node }) => node);
-    const chunk = { id: this.id, size: this.size };
+    const chunk = { id: this.id, size };
     if (holders.length < this.ackCount) {
       const standby = yield* this.standbys.copy(chunk, holders, this.window.blockCount);
       if (standby === null) throw this.failure();
       holders.push(standby);
     }
     invariant(holders.length >= this.ackCount, "a finished chunk has enough durable copies");
-    return { ...chunk, holders };
+    return { ...chunk, holders, shards: [] };
   }
 
   /** Names the stores that owe an acknowledgement. */
@@ -161,19 +177,34 @@ export class ChunkWriter {
   abandon(): void {
     this.deps.mark("table.abandoned", `chunk ${chunkName(this.id)} is abandoned`);
     for (const target of this.live()) this.drop(target, "abandoned");
-    this.spare.release(this.buffer);
-    this.buffer = NO_BUFFER;
+    this.stripe.discard();
   }
 
-  /** Grows the next block's buffer to hold `bytes` of data. A small chunk takes no whole block. */
-  private makeRoom(bytes: number): void {
-    const { buffer, heldBytes } = this;
-    if (bytes + CHECKSUM_BYTES <= buffer.length) return;
-    const { blockBytes } = this.deps.settings;
-    const doubled = Math.max(bytes, 2 * heldBytes);
-    const isSmall = this.index === 0 && doubled <= Math.min(blockBytes, SMALL_CHUNK_BYTES);
-    this.buffer = this.spare.take((isSmall ? doubled : blockBytes) + CHECKSUM_BYTES);
-    if (heldBytes > 0) this.buffer.set(buffer.subarray(0, heldBytes));
+  /** Returns the sealed shards, with whole copies if the loss of one disk or zone would leave too few. */
+  private *finishShards(): Task<WrittenChunk> {
+    const { context, plan, window } = this;
+    const shards = this.live().flatMap(({ shard }) => shard ?? []);
+    const chunk = { id: this.id, size: this.stripe.size, holders: [], shards };
+    if (vitalZones(plan.coded?.places ?? [], chunk).length === 0) return chunk;
+    this.deps.mark("table.fallback", `decodes the shards of ${chunkName(this.id)} into copies`);
+    const dropped = this.targets.filter(({ failure }) => failure !== null).map(({ node }) => node);
+    const others = plan.targets.filter(
+      (node) => node === plan.requiredTarget || !dropped.includes(node),
+    );
+    const targets = others.length >= plan.ackCount ? others : plan.targets;
+    const writer = new ChunkWriter(context, { ...plan, targets, coded: null }, window);
+    const span = { ...chunk, from: 0, to: chunk.size };
+    const reader = new ChunkReader(context, [span], window, { ...chunk, doubted: [] });
+    try {
+      for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next()) {
+        yield* writer.write(piece);
+        this.spare.release(piece);
+      }
+      return { ...(yield* writer.finish()), shards };
+    } catch (error) {
+      writer.abandon();
+      throw error;
+    }
   }
 
   private live(): Target[] {
@@ -190,28 +221,31 @@ export class ChunkWriter {
   /** Sends a block through the upload queue. If uploads shared a slow link evenly, all their clients would time out. */
   private *sendQueued(): Task {
     const { uploads } = this;
-    if (this.ticket === null || this.index % TICKET_BLOCKS === 0)
+    if (
+      this.ticket === null ||
+      (this.stripe.index * this.stripe.width) % TICKET_BLOCKS < this.stripe.width
+    )
       this.ticket = uploads.takeTicket();
     yield* uploads.start(
-      this.heldBytes,
+      this.stripe.heldBytes,
       until((done) => this.send(false, done)),
       this.ticket,
     );
   }
 
-  /** Sends the next block. `arrived` is called once enough stores have replied, or at once if none is left. */
+  /** Sends the next stripe. `arrived` is called once enough stores have replied, or at once if none is left. */
   private send(isLast: boolean, arrived?: () => void): void {
-    const { id } = this;
-    const index = this.index++;
-    const block = finishBlock(id, index, this.buffer, this.heldBytes);
-    this.buffer = NO_BUFFER;
-    this.heldBytes = 0;
+    const { index, width } = this.stripe;
+    const blocks = this.stripe.take();
     const live = this.live();
     const sentMs = this.deps.monotonicMs();
     const neededCount = Math.min(this.ackCount, live.length);
     if (neededCount === 0) arrived?.();
     let unanswered = live.length;
     for (const target of live) {
+      const { file: id, shard } = target;
+      const block = blocks[shard?.position ?? 0];
+      invariant(block !== undefined, "a stripe has a block for each target");
       target.pending++;
       const call = this.deps.call(target.node, { kind: "chunk.write", id, index, isLast, block });
       target.lastCall = call;
@@ -220,9 +254,9 @@ export class ChunkWriter {
         target.pending--;
         target.pace.hasFailed = answer.kind === "refused";
         if (target.failure !== null) target.pace.droppedCount--;
-        if (--unanswered === 0) this.spare.release(block);
+        if (--unanswered === 0) for (const sent of blocks) this.spare.release(sent);
         if (live.length - unanswered === neededCount) {
-          this.window.arrived(sentMs);
+          this.window.arrived(sentMs, width);
           arrived?.();
         }
         if (answer.kind === "refused") {
@@ -238,7 +272,8 @@ export class ChunkWriter {
     if (target.failure !== null) return;
     target.failure = failure;
     target.pace.droppedCount += target.pending;
-    if (this.index > 0) this.deps.call(target.node, { kind: "chunk.abandon", id: this.id });
+    if (this.stripe.index > 0)
+      this.deps.call(target.node, { kind: "chunk.abandon", id: target.file });
   }
 
   private dropSlow(target: Target): void {
@@ -257,9 +292,10 @@ export class ChunkWriter {
     let deadlineMs: number | null = null;
     for (let limit = count; ; ) {
       // The window grows with the acks that come meanwhile.
-      if (window !== undefined) limit = Math.max(limit, window.blockCount - 1);
+      if (window !== undefined)
+        limit = Math.max(limit, Math.ceil(window.blockCount / this.stripe.width) - 1);
       const live = this.live();
-      if (live.length === 0) throw this.failure();
+      if (live.length < this.stripe.width) throw this.failure();
       if (live.length < ackCount && !this.standbys.isChosen) {
         if (yield* this.standbys.choose()) continue;
         throw this.failure();

@@ -302,7 +302,10 @@ export const MARKS: Readonly<Record<string, string>> = {
   "table.clock-moved":
     "The leader has refused a command's date, so the sender has asked the voters for the time again.",
   "table.collected": "Garbage collection deletes this node's copy of a chunk.",
-  "table.copied": "A node has made a new copy of a chunk, and is now listed as a holder.",
+  "table.copied": "A node has made a new copy or shard of a chunk, and is now listed as a holder.",
+  "table.decoded": "A reader computes blocks of a chunk from the other shards of their stripe.",
+  "table.fallback":
+    "A gateway turns a new chunk's shards into copies, because it has lost too many stores.",
   "table.fenced":
     "A write fails, because its chunk is below the commit floor and may have been collected.",
   "table.master-withdraws": "The leader closes its S3 port, as `gateway=slaves-only` asks.",

@@ -159,6 +159,8 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "chunk.abandon": "A gateway tells a node to drop a chunk that it will not finish.",
   "chunk.read": "A node asks a holder for one block of a chunk.",
   "chunk.block": "A node returns one block of a chunk, or says that it lacks it.",
+  "chunk.files": "A reader asks a node which copy or shards it still has of a deleted chunk.",
+  "chunk.files-are": "A node names its copy or shards of a chunk.",
   "chunk.suspect": "A node asks another to check a chunk, of which a copy is missing or damaged.",
   "chunk.ping": "A node checks that another's chunk store answers.",
   "chunk.serves": "A node asks whether another's S3 gateway serves requests.",

@@ -1,0 +1,66 @@
+/** Deliberate bugs in erasure coding. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const seeded = (name: string, ...edits: Edit[]): Mutant => ({
+  name: `erasure.${name}`,
+  area: "erasure",
+  edits,
+});
+const tested = (name: string, title: string, ...edits: Edit[]): Mutant => ({
+  name: `erasure.${name}`,
+  test: ["s3/erasure/data-path", title],
+  edits,
+});
+
+export const s3ErasureMutants: readonly Mutant[] = [
+  seeded("answer-at-k-shards", [
+    "vitalZones(plan.coded?.places ?? [], chunk).length === 0",
+    "true",
+  ]),
+  seeded("two-shards-on-one-node", [
+    "added.push({ ...gap, node });",
+    "added.push({ ...gap, node: gap.position === 1 ? (added[0]?.node ?? node) : node });",
+  ]),
+  seeded("too-many-in-one-zone", ["countInZone(places, taken, node) < code.parityCount", "true"]),
+  seeded("swapped-positions", [
+    "factorsOf(place.dataCount, place.position)",
+    "factorsOf(place.dataCount, place.position).toReversed()",
+  ]),
+  seeded("stale-padding", [
+    "memory.fill(0, end, Math.ceil(end / VECTOR_BYTES) * VECTOR_BYTES);",
+    ";",
+  ]),
+  seeded("dropped-one-command-early", [
+    "isComplete(sure, wanted, Math.max(1, copyCountAmong(rules.staying)))",
+    "nodesOfForm(sure, wanted).length >= (wanted === null ? 2 : shardCountOf(wanted) - 1)",
+  ]),
+  seeded("late-placed", ["!isCommittable(rows, command.guard)", "false"]),
+  seeded("collector-ignores-positions", [
+    "s3/chunks/garbage/collector",
+    "«isFileListed(row, id, this.deps.self)») return",
+    "[...row.holders, ...row.shards.map(({ node }) => node)].includes(this.deps.self)",
+  ]),
+  tested("reader-keeps-old-row", "follows its chunk", [
+    "listingOf(newer) === listingOf(sources)",
+    "true",
+  ]),
+  seeded("copy-shares-weaker-chunk", [
+    "source.isReduced && !isReduced && this.chunks.rules.coding !== null",
+    "false",
+  ]),
+  tested("shared-chunk-weakened", "weakens no shared chunk", [
+    "!isReduced || !isShared(chunk.id)",
+    "true",
+  ]),
+  tested("promise-ignores-zones", "would not survive a zone", ["plan.coded?.places ?? []", "[]"]),
+  tested("decoded-block-unchecked", "never served", ["«areRight» ?", "true"]),
+  tested("parity-never-recomputed", "never served", [
+    "stored !== null && equalBytes(stored, computed)",
+    "true",
+  ]),
+  tested("freed-shards-not-sought", "of a deleted object", ["«wasAnyCoded» ?", "false"]),
+  tested("converts-on-full-disk", "short of space", [
+    "store.isShortOfSpace || placement.isAnyCrowded",
+    "false",
+  ]),
+];
