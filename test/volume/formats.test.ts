@@ -4,7 +4,8 @@
  * `volume-v2/` has blocks in both layers, before and after a checkpoint, and one in the journal.
  * `volume-maps-v2/` is the store of a node with an exclusive volume, a plain one and a retired name.
  * `volume-v3/` and `volume-maps-v3/` are a mirror with two snapshots, and its store with a clone.
- * `volume-maps-v4/` has maps with plans: a default volume with a snapshot, and a shared one that wants one mirror.
+ * `volume-maps-v4/` has maps with plans: a default volume with a snapshot, a shared one that wants one
+ * mirror, and a claimed one that has had two assignments.
  * `volume-trail-v1/` is a mirror with two transactions in the trail of its state files, and a third in its journal.
  */
 import { expect, test } from "bun:test";
@@ -222,7 +223,7 @@ test("maps of format 3 open with their layers, and the mirror has those and the 
   expect((await toPromise(recorded))?.tree).toEqual(tree);
 });
 
-test("maps of format 4 open with their plans, and stop a build that reads only format 3", async () => {
+test("maps of format 4 open with their plans and claims, and stop a build that reads only format 3", async () => {
   await using undo = new AsyncDisposableStack();
   const { snap, view } = await openMaps("volume-maps-v4", undo);
   expect(
@@ -236,6 +237,18 @@ test("maps of format 4 open with their plans, and stop a build that reads only f
         plan: { mirrors: 3, writeQuorum: 0 },
       },
       { name: "lone", exclusive: undefined, tree: undefined, plan: { mirrors: 1, writeQuorum: 0 } },
+      {
+        name: "pvc",
+        claim: {
+          name: "shop/db",
+          origin: "empty",
+          isNew: true,
+          blankSnapshots: [],
+          assignment: { attachment: "two", machine: "m2" },
+          former: ["7692c3ad3540bb80"],
+          fence: { epoch: 1, seq: 7 },
+        },
+      },
     ],
   });
   checkFormats([volumeService], snap);

@@ -92,6 +92,7 @@ const requestRows: Rows<WireRequest> = {
   "volume.create": { map: volumeMap },
   "volume.swap": { map: volumeMap },
   "volume.delete": { name, id: u53 },
+  "volume.delete-assigned": { name, id: u53, attachment: name },
   "volume.list": { local: fc.boolean(), stored: list(u53, 256) },
   "volume.link": {},
   "volume.lane-link": { lane: fc.nat(255) },

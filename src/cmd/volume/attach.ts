@@ -144,7 +144,12 @@ function failoverOf(
     dial: (node, generation, hooks) => {
       const link: NbdLink = new NbdLink(
         node,
-        { name, tag: attachmentTag(client, generation), token: nodes.token },
+        {
+          name,
+          tag: attachmentTag(client, generation),
+          identity: ctx.options.identity,
+          token: nodes.token,
+        },
         {
           ...hooks,
           opened() {

@@ -404,6 +404,12 @@ export const volumeSchema = {
   snapshotCount: uint,
   isUnfinished: optional(flag),
   origin: orNull(text),
+  // An owner of 0.8.0 omits the remaining fields.
+  needsAssignment: optional(flag),
+  assignment: optional(orNull({ attachment: text, machine: text })),
+  isNew: optional(flag),
+  claim: optional(orNull(text)),
+  claimOrigin: optional(orNull(text)),
 };
 export type VolumeAnswer = ReceivedJson<typeof volumeSchema>;
 

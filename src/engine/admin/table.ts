@@ -89,6 +89,8 @@ const newVolume = {
   answer: someText,
   exclusive: someFlag,
   reuseName: someFlag,
+  claim: optional(orNull(text)),
+  claimOrigin: optional(orNull(text)),
 };
 
 export const ROUTES = {
@@ -263,12 +265,18 @@ export const ROUTES = {
 
   "GET /volumes": { who: "reader", answer: { volumes: list(volumeSchema) } },
   "POST /volumes": {
-    body: { ...newVolume, sizeBytes: someInteger, ifUnused: someFlag, restore: someText },
+    body: {
+      ...newVolume,
+      sizeBytes: someInteger,
+      isNew: someFlag,
+      ifUnused: someFlag,
+      restore: someText,
+    },
     // With `ifUnused` or `restore`, the answer is empty if nothing was created. Otherwise it is the status.
     answer: {},
   },
   "GET /volumes/:name": { who: "reader", answer: volumeSchema },
-  "DELETE /volumes/:name": { query: ["snapshots"], answer: { retired: texts } },
+  "DELETE /volumes/:name": { query: ["snapshots", "expected"], answer: { retired: texts } },
   "GET /volumes/:name/txns": { answer: { txns: list(transactionSchema) } },
   "POST /volumes/:name/resync": { body: { mirror: someText }, answer: volumeSchema },
   "POST /volumes/:name/set": {
@@ -282,6 +290,11 @@ export const ROUTES = {
     },
     answer: volumeSchema,
   },
+  "POST /volumes/:name/assign": {
+    body: { expected: orNull(text), attachment: orNull(text), machine: orNull(text) },
+    answer: { ...volumeSchema, isCommitted: flag },
+  },
+  "POST /volumes/:name/formatted": { body: { attachment: text }, answer: volumeSchema },
   "POST /volumes/:name/detach": { body: { host: text }, answer: volumeSchema },
   "POST /volumes/:name/add-mirror": { body: { node: someText }, answer: volumeSchema },
   "POST /volumes/:name/remove-mirror": {

@@ -8,6 +8,8 @@ import { spawn, type Task, toPromise, whenAll } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
 import { mayUseVolume } from "../kv/volume-grants.ts";
 import { NEXT_HOLDER_BYTES } from "../volume/access.ts";
+import type { AssignmentCommand } from "../volume/assignment/commit.ts";
+import { type CommittedStatus, changeAssignment } from "../volume/assignment/operator.ts";
 import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
 import type { MapEdit } from "../volume/edits.ts";
 import {
@@ -120,6 +122,8 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
   };
   const edit = (call: Named, change: MapEdit): Task<VolumeStatus> =>
     run(call, ({ node, name, timeoutMs }) => editVolume(node, name, change, timeoutMs));
+  const assign = (call: Named, command: AssignmentCommand): Task<CommittedStatus> =>
+    run(call, ({ node, name, timeoutMs }) => changeAssignment(node, name, command, timeoutMs));
   /** Sends a command to the volume's owner. The reply is not validated here, but by the client. */
   const ofOwner = <T>(call: Named, command: OwnerCommand): Task<T> =>
     run(
@@ -129,8 +133,8 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
   return {
     "GET /volumes": () => serveVolumeList(node),
     *"POST /volumes"(call) {
-      const { sizeBytes = 0, ifUnused = false, restore } = call.body;
-      const draft = { ...draftOf(call.body), sizeBytes, ifUnused, restore };
+      const { sizeBytes = 0, ifUnused = false, isNew, restore } = call.body;
+      const draft = { ...draftOf(call.body), sizeBytes, ifUnused, isNew, restore };
       return (
         (yield* run(call, ({ node, timeoutMs }) => createVolume(node, draft, timeoutMs))) ?? {}
       );
@@ -140,7 +144,13 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
     },
     "DELETE /volumes/:name": (call) =>
       run(call, ({ node, name, timeoutMs }) =>
-        deleteVolume(node, name, timeoutMs, call.query.get("snapshots") === "true"),
+        deleteVolume(
+          node,
+          name,
+          timeoutMs,
+          call.query.get("snapshots") === "true",
+          call.query.get("expected"),
+        ),
       ),
     "GET /volumes/:name/txns": (call) => ofOwner<{ txns: TxnStatus[] }>(call, { kind: "txns" }),
     "POST /volumes/:name/resync": (call) =>
@@ -151,6 +161,12 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
         throw new EngineError("BAD_OPTION", `a host has at most ${NEXT_HOLDER_BYTES} bytes`);
       return edit(call, { kind: "set", answer, writeQuorum, mirrors, exclusive, admit, heir });
     },
+    "POST /volumes/:name/assign": (call) => {
+      const { expected, attachment, machine } = call.body;
+      return assign(call, { kind: "assign", expected, attachment, machine });
+    },
+    "POST /volumes/:name/formatted": (call) =>
+      assign(call, { kind: "formatted", attachment: call.body.attachment }),
     "POST /volumes/:name/detach": (call) => {
       if (HOST.test(call.body.host)) return edit(call, { kind: "detach", host: call.body.host });
       const text = '"host" must be the address of a client host, as the status shows it';
@@ -222,6 +238,7 @@ function bytesIn<Name extends string>(
 function draftOf(
   body: BodyOf<"POST /volumes/:name/snapshots/:snapshot/clone">,
 ): Omit<VolumeDraft, "sizeBytes"> & { readonly reusesName: boolean } {
-  const { name = "", mirrors, on, writeQuorum, answer, exclusive, reuseName } = body;
-  return { name, mirrors, on, writeQuorum, answer, exclusive, reusesName: reuseName === true };
+  const { name = "", mirrors, on, writeQuorum, answer, exclusive, claim, claimOrigin } = body;
+  const reusesName = body.reuseName === true;
+  return { name, mirrors, on, writeQuorum, answer, exclusive, claim, claimOrigin, reusesName };
 }

@@ -36,7 +36,7 @@ const IO_ERRORS: readonly IoError[] = ["EPERM", "ENOSPC", "ESHUTDOWN"];
 
 type Socket = Bun.Socket<unknown>;
 /** The export to open. Only an admin port is sent the token. */
-type Wanted = Pick<ClientOptions, "name" | "tag" | "token">;
+type Wanted = Pick<ClientOptions, "name" | "tag" | "identity" | "token">;
 
 /** Parses `nbd[s]://HOST[:PORT][/EXPORT]`. Throws BAD_OPTION. */
 export function parseNbdUri(uri: string): URL {

@@ -6,6 +6,7 @@ import { EngineError } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import { type Task, until } from "../host/task.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
+import { type AssignmentCommand, commitAssignment } from "./assignment/commit.ts";
 import type { MapEdit } from "./edits.ts";
 import { type LayerCommand, runLayerCommand } from "./layers/commands.ts";
 import { endBlockOf } from "./layers/tree.ts";
@@ -20,6 +21,7 @@ import { ownerStatus, txnStatus } from "./status.ts";
 
 export type OwnerCommand =
   | LayerCommand
+  | AssignmentCommand
   | { readonly kind: "status"; readonly countsDirty: boolean }
   | { readonly kind: "txns" }
   | { readonly kind: "edit"; readonly edit: MapEdit }
@@ -64,6 +66,10 @@ export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
       return ownerStatus(state);
     case "edit":
       yield* commitEdit(owner, command.edit);
+      return ownerStatus(state);
+    case "assign":
+    case "formatted":
+      yield* commitAssignment(owner, command);
       return ownerStatus(state);
     case "compare":
       return yield* compare(state, command);

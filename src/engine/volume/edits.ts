@@ -52,6 +52,7 @@ export const NEW_MIRROR_REASON = "it was just added";
 
 /** Returns the map after an edit, which is idempotent. Throws BAD_OPTION, VOLUME_CONFLICT. */
 export function applyMapEdit(map: VolumeMap, edit: MapEdit): VolumeMap {
+  checkUnclaimed(map, edit);
   if (edit.kind === "set") {
     const planned = withQuorum(withWanted(map, edit.mirrors), edit.writeQuorum);
     return handedTo(withSettings(planned, edit), edit.heir);
@@ -63,6 +64,18 @@ export function applyMapEdit(map: VolumeMap, edit: MapEdit): VolumeMap {
   const isSatisfied = edit.kind === "grow" && map.mirrors.length >= (map.plan?.mirrors ?? 0);
   if (isSatisfied || map.mirrors.some(({ node }) => node === edit.node)) return map;
   return withMirrors(map, [...map.mirrors, newMirror(map, edit.node, NEW_MIRROR_REASON)]);
+}
+
+/** Throws VOLUME_CONFLICT for an edit of who may write, if the volume's assignment decides that. */
+function checkUnclaimed({ name, claim }: VolumeMap, edit: MapEdit): void {
+  const changesWriters =
+    edit.kind === "detach" ||
+    (edit.kind === "set" && (edit.exclusive === false || edit.heir !== undefined));
+  if (claim !== undefined && changesWriters)
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `only the assignment of ${name} says who may write; change it with \`cairn volume assign\``,
+    );
 }
 
 /**

@@ -13,6 +13,7 @@ import {
   MIRRORS_MAX,
   type VolumeMap,
 } from "../wire/volume-messages.ts";
+import type { ClaimDraft } from "./assignment/rules.ts";
 import { defaultQuorum } from "./quorums.ts";
 import { compareStamps, earlierStamp, NO_STAMP, type Stamp } from "./stamp.ts";
 
@@ -27,7 +28,7 @@ export const DEFAULT_MIRRORS = 3;
 export const DEFAULT_ANSWER = "applied";
 export const NO_HOLDER: ExclusiveState = { holder: "", detached: [] };
 
-export type VolumeDraft = {
+export type VolumeDraft = ClaimDraft & {
   readonly name: string;
   readonly sizeBytes: number;
   /** The number of mirrors: three by default, as far as there are nodes. `on` names their nodes instead. */

@@ -15,6 +15,7 @@ import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type RequestOf, refused, type WireRequest } from "../wire/messages.ts";
 import { VOLUMES_MAX, type VolumeMap, volumeMapFormat } from "../wire/volume-messages.ts";
+import { assignmentText, mayDelete } from "./assignment/rules.ts";
 import { clonesOf, snapshotOf, treeOf } from "./layers/tree.ts";
 import { tombstoneNames } from "./names.ts";
 import { mapRow } from "./stored-map.ts";
@@ -25,9 +26,15 @@ const FORMAT_KEY = replicatedKeys.serviceFormat("volume");
 const ALL_MAPS = replicatedKeys.volumeMap("");
 const AFTER_ALL_MAPS = concatBytes(ALL_MAPS, Uint8Array.of(0xff));
 
-type Change = RequestOf<"volume.create" | "volume.swap" | "volume.delete">;
+const CHANGE_KINDS = [
+  "volume.create",
+  "volume.swap",
+  "volume.delete",
+  "volume.delete-assigned",
+] as const;
+type Change = RequestOf<(typeof CHANGE_KINDS)[number]>;
 const isChange = (body: WireRequest): body is Change =>
-  body.kind === "volume.create" || body.kind === "volume.swap" || body.kind === "volume.delete";
+  CHANGE_KINDS.some((kind) => kind === body.kind);
 
 const OTHER_KINDS: readonly WireRequest["kind"][] = [
   "volume.list",
@@ -77,8 +84,7 @@ export const volumeService: PaxosService = {
   nameOf: prefixStripper("volume/"),
 };
 
-const nameIn = (body: Change): string =>
-  body.kind === "volume.delete" ? body.name : body.map.name;
+const nameIn = (body: Change): string => ("map" in body ? body.map.name : body.name);
 
 export const allMaps = (view: View): VolumeMap[] =>
   Array.from(view.range(ALL_MAPS, AFTER_ALL_MAPS), ({ value }) => mapRow.decode(value).map);
@@ -135,7 +141,10 @@ function change(body: Change, view: View, version: number): CommandResult {
       if (found?.id !== body.map.id || found.version + 1 !== body.map.version) return unchanged;
       return leavesClone(found, body.map, view) ? unchanged : put(body.map);
     case "volume.delete":
+    case "volume.delete-assigned":
       if (found?.id !== body.id) return unchanged;
+      if (!mayDelete(found, "attachment" in body ? body.attachment : null))
+        return { ops: [], outcome: refused("VOLUME_ASSIGNED", assignmentText(found)) };
       if (clonesOf(allMaps(view), found.id).length > 0)
         return { ops: [], outcome: refused("VOLUME_CONFLICT", `${found.name} has a clone`) };
       return {

@@ -3,6 +3,7 @@
  */
 import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import { type ExclusiveStatus, exclusiveStatus } from "./access.ts";
+import { type ClaimStatus, claimStatus } from "./assignment/rules.ts";
 import type { VolumeHost, VolumeLimits } from "./host.ts";
 import { isBackupSnapshot } from "./layers/identity.ts";
 import { treeOf } from "./layers/tree.ts";
@@ -36,7 +37,7 @@ export type MirrorStatus = {
   readonly resync: ResyncFigures | null;
 };
 
-export type VolumeStatus = {
+export type VolumeStatus = ClaimStatus & {
   readonly name: string;
   readonly sizeBytes: number;
   /** The space that the data takes on a mirror, or null while no owner answers. */
@@ -102,6 +103,7 @@ export function mapStatus(
     exclusive: map.exclusive === undefined ? null : exclusiveStatus(map.exclusive),
     snapshotCount: snapshots.filter((each) => !isBackupSnapshot(each)).length,
     origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
+    ...claimStatus(map),
     isUnfinished: undefined,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },

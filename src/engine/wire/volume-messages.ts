@@ -21,7 +21,13 @@ import {
   ZERO_COPY_BYTES_MIN,
 } from "./codec.ts";
 import { clientMessages } from "./volume-client-messages.ts";
-import { blockField, type LayerTree, stampField, treeField } from "./volume-layers.ts";
+import {
+  blockField,
+  type LayerTree,
+  SNAPSHOTS_MAX,
+  stampField,
+  treeField,
+} from "./volume-layers.ts";
 
 export const BLOCK_BYTES = 4_096;
 export const SUM_BYTES = 4;
@@ -139,19 +145,48 @@ const planFields = {
   writeQuorum: u8,
 };
 export type MirrorPlan = Infer<typeof planFields>;
+/** The longest texts of a claim, by the names of their fields in a request. */
+export const CLAIM_BYTES_MAX = { claim: 512, claimOrigin: 512, attachment: 128, machine: 253 };
+export const FORMER_MAX = 32;
+const attachment = text(CLAIM_BYTES_MAX.attachment);
+const assignmentFields = {
+  /** The name that `volume attach --identity` is given. */
+  attachment,
+  /** The name of the machine on which that attachment runs. */
+  machine: text(CLAIM_BYTES_MAX.machine),
+};
+export type Assignment = Infer<typeof assignmentFields>;
+const claimFields = {
+  /** What the volume is for, such as the namespace and name of a Kubernetes claim. */
+  name: nullable(text(CLAIM_BYTES_MAX.claim)),
+  /** The text by which the volume's creator recognises a repeat of its request. */
+  origin: nullable(text(CLAIM_BYTES_MAX.claimOrigin)),
+  /** Whether the volume holds nobody's data yet, and so may be formatted. */
+  isNew: flag,
+  /** The snapshots that the volume had when it ceased to be new. */
+  blankSnapshots: list(u53, SNAPSHOTS_MAX),
+  assignment: nullable(struct(assignmentFields)),
+  /** The digests of the latest attachments that have lost the volume, oldest first. */
+  former: list(text(32), FORMER_MAX),
+  /** The volume's newest transaction when its assignment last changed. */
+  fence: stampField,
+};
+export type ClaimState = Infer<typeof claimFields>;
 /**
  * A volume's replicated metadata. `exclusive` is set for an exclusive volume, and `tree` for one that
  * had a snapshot, grew or is a clone. `plan` is unset until the upgrade to 0.9.0 is finalized.
+ * `claim` is set for a volume to which only an assigned attachment may write.
  */
 export type VolumeMap = Infer<typeof mapFields> & {
   readonly exclusive?: ExclusiveState | undefined;
   readonly tree?: LayerTree | undefined;
   readonly plan?: MirrorPlan | undefined;
+  readonly claim?: ClaimState | undefined;
 };
 
-/** Format 2 adds `exclusive`, format 3 `tree`, and format 4 `plan`. */
-export function volumeMapFormat({ plan, tree, exclusive }: VolumeMap): number {
-  if (plan !== undefined) return 4;
+/** Format 2 adds `exclusive`, format 3 `tree`, and format 4 `plan` and `claim`. */
+export function volumeMapFormat({ plan, claim, tree, exclusive }: VolumeMap): number {
+  if (plan !== undefined || claim !== undefined) return 4;
   if (tree !== undefined) return 3;
   return exclusive === undefined ? 1 : 2;
 }
@@ -160,16 +195,18 @@ const plainMap = struct(mapFields);
 const access = struct(accessFields);
 const anyAccess = nullable(access);
 const anyTree = nullable(treeField);
-const plan = struct(planFields);
+const anyPlan = nullable(struct(planFields));
+const anyClaim = nullable(struct(claimFields));
 /** A map begins with its format, or in format 1 with a zero byte of its id. */
 export const volumeMapField: Field<VolumeMap> = {
   write(to, value) {
     if (volumeMapFormat(value) > 1) to.u8(volumeMapFormat(value));
     plainMap.write(to, value);
-    if (value.plan !== undefined) {
+    if (volumeMapFormat(value) === 4) {
       anyAccess.write(to, value.exclusive ?? null);
       anyTree.write(to, value.tree ?? null);
-      plan.write(to, value.plan);
+      anyPlan.write(to, value.plan ?? null);
+      anyClaim.write(to, value.claim ?? null);
     } else if (value.tree !== undefined) {
       anyAccess.write(to, value.exclusive ?? null);
       treeField.write(to, value.tree);
@@ -183,7 +220,8 @@ export const volumeMapField: Field<VolumeMap> = {
     const exclusive = anyAccess.read(from, what) ?? undefined;
     if (format === 3) return { ...plain, exclusive, tree: treeField.read(from, what) };
     const tree = anyTree.read(from, what) ?? undefined;
-    return { ...plain, exclusive, tree, plan: plan.read(from, what) };
+    const plan = anyPlan.read(from, what) ?? undefined;
+    return { ...plain, exclusive, tree, plan, claim: anyClaim.read(from, what) ?? undefined };
   },
 };
 const map = volumeMapField;
@@ -206,6 +244,8 @@ export const volumeRequests = {
    * than lane 0.
    */
   "volume.lane-link": [208, { lane: u8 }],
+  /** Deletes a volume that is assigned to this attachment. `volume.delete` refuses an assigned one. */
+  "volume.delete-assigned": [209, { name, id: u53, attachment }],
 } as const;
 
 export const volumeAnswers = {

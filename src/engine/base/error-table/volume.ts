@@ -18,6 +18,13 @@ export const volumeErrors = {
     "the volume is serving, so there is nothing to recover",
     "a stale mirror is resynced when its node returns; see `cairn volume status VOLUME`",
   ),
+  VOLUME_ASSIGNED: row(
+    5,
+    409,
+    false,
+    "the volume's assignment is not the one that the request names",
+    "`cairn volume status VOLUME` shows its attachment, and `--expected ATTACHMENT` overrides that one",
+  ),
   VOLUME_CONFLICT: row(
     5,
     409,

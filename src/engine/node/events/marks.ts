@@ -16,6 +16,7 @@ const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["volume.deposed", ["warn", "volume taken over"]],
   ["volume.handover", ["info", "volume handed over"]],
   ["volume.edited", ["info", "volume changed"]],
+  ["volume.assigned", ["info", "assignment changed"]],
   ["volume.holder", ["info", "writing host changed"]],
   ["volume.client-resumed", ["info", "clients resumed"]],
   ["volume.client-superseded", ["warn", "client disconnected"]],

@@ -13,6 +13,7 @@ import type { ClientSocket, NbdClientHandler } from "../../os/client-socket.ts";
 import { isLoopback } from "../../os/endpoint.ts";
 import { hostAliasesOf } from "../../os/own-name.ts";
 import { admitsWriter, resolveAlias, type VolumeCaller } from "../../volume/access.ts";
+import { claimAdmits } from "../../volume/assignment/rules.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { lineageOf } from "../../volume/attach/lineage.ts";
 import { requestExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
@@ -135,7 +136,9 @@ export class NbdExports {
 
   /** Describes an export from the volume map alone, so that a query neither wakes a volume nor awaits its owner. */
   describe(served: VolumeExport, terms: NegotiatedOptions, client: ClientSocket): Export {
-    const isAdmitted = admitsWriter(served.map.exclusive, this.callerOf(served, client, terms));
+    const caller = this.callerOf(served, client, terms);
+    const isAdmitted =
+      claimAdmits(served.map, caller.id) && admitsWriter(served.map.exclusive, caller);
     return { ...served, isReadOnly: served.isReadOnly || !isAdmitted };
   }
 

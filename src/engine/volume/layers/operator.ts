@@ -6,6 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { SNAPSHOTS_MAX, type Snapshot } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import { isBlankSnapshot, newClaim } from "../assignment/rules.ts";
 import { VOLUME_NAME, type VolumeDraft } from "../map.ts";
 import type { VolumeNode } from "../node.ts";
 import { createVolume } from "../operator/operator.ts";
@@ -169,7 +170,9 @@ export function* cloneSnapshot(
     );
   const origin = { volume: map.id, volumeName: map.name, snapshot: id, snapshotName: name };
   const tree = { ...SINGLE_LAYER, origin };
-  return (yield* createVolume(node, { ...draft, sizeBytes, tree }, timeoutMs)) ?? {};
+  // Any client could write to a clone without a claim, so that one is never new.
+  const isNew = newClaim({ ...draft, isNew: false }) !== undefined && isBlankSnapshot(map, id);
+  return (yield* createVolume(node, { ...draft, sizeBytes, tree, isNew }, timeoutMs)) ?? {};
 }
 
 /** Has the owner flatten a clone for a short while. The caller repeats this until the volume is flat. */

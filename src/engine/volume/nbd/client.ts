@@ -14,6 +14,7 @@ import {
   writeU64be,
 } from "../../base/bytes.ts";
 import { type Task, TaskScope, until } from "../../host/task.ts";
+import { digestOfIdentity } from "../assignment/rules.ts";
 import type { LinkFailure, LinkHooks } from "../attach/finder.ts";
 import type { Lineage } from "../attach/lineage.ts";
 import { NbdInput } from "./input.ts";
@@ -44,6 +45,8 @@ export type ClientOptions = {
   readonly name: string;
   /** This client's ID and generation, which tell a Cairn node which earlier connections this one replaces. */
   readonly tag?: string;
+  /** The name under which a claimed volume may be assigned to this client. */
+  readonly identity?: string | undefined;
   /** The token for a node's admin port. Without one, the server is a plain NBD port. */
   readonly token?: string | undefined;
   readonly transport: Transport;
@@ -166,7 +169,7 @@ export class ClientSession {
 
   /** Performs the handshake. Returns why it failed, or null once the export is open. */
   private *negotiate(): Task<LinkFailure | null> {
-    const { name, tag, token, transport, startTls, whyRejected } = this.options;
+    const { name, tag, identity, token, transport, startTls, whyRejected } = this.options;
     if (token !== undefined) transport.write(Uint8Array.of(NBD_KNOCK));
     const greeting = lenientText(yield* this.input.waitFor(GREETING.length + 2));
     if (!greeting.startsWith(GREETING)) return broken("this is not an NBD port");
@@ -183,8 +186,10 @@ export class ClientSession {
     }
     const refusal = token === undefined ? null : yield* this.option(OPTION.cairnToken, utf8(token));
     if (refusal !== null) return refusal;
-    // Other servers refuse this option, and that does no harm.
+    // Other servers refuse these options, and that does no harm.
     if (tag !== undefined) yield* this.option(OPTION.cairnClient, utf8(tag));
+    if (identity !== undefined)
+      yield* this.option(OPTION.cairnIdentity, utf8(digestOfIdentity(identity)));
     const end = yield* this.option(OPTION.go, u32be(utf8(name).length), utf8(name), u16be(0));
     return end === null ? null : this.abort(end);
   }

@@ -7,7 +7,7 @@ import { concatBytes, equalBytes, readU32be, u32be, u64be, utf8 } from "../../ba
 import { type Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { Lineage } from "../attach/lineage.ts";
-import { isClientTag } from "../owner/clients/generations.ts";
+import { isClientTag, isIdentityDigest, withIdentityDigest } from "../owner/clients/generations.ts";
 import { NbdInput } from "./input.ts";
 import {
   ALLOCATION,
@@ -212,6 +212,11 @@ export class Handshake<E extends Export> {
         if (!isClientTag(names.decode(data)))
           return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
         this.tag = names.decode(data);
+        return this.reply(option, OPTION_REPLY.ack);
+      case OPTION.cairnIdentity:
+        if (!isClientTag(this.tag) || !isIdentityDigest(names.decode(data)))
+          return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
+        this.tag = withIdentityDigest(this.tag, names.decode(data));
         return this.reply(option, OPTION_REPLY.ack);
       case OPTION.cairnToken:
         return yield* this.token(data);

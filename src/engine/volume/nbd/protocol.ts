@@ -34,6 +34,7 @@ export const OPTION = {
   cairnClient: 0x4341_4952,
   cairnNode: 0x4341_4953,
   cairnToken: 0x4341_4954,
+  cairnIdentity: 0x4341_4955,
 } as const;
 /** The one byte with which a client of the admin port asks for NBD. Neither HTTP nor TLS begins with it. */
 export const NBD_KNOCK = 0xca;

@@ -10,6 +10,7 @@ import { allOf, type Task, until } from "../../host/task.ts";
 import type { LayerTree } from "../../wire/volume-layers.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { detachedHosts } from "../access.ts";
+import { assignmentText, mayDelete, newClaim } from "../assignment/rules.ts";
 import { applyMapEdit, type MapEdit } from "../edits.ts";
 import { isBackupSnapshot } from "../layers/identity.ts";
 import { clonesOf, treeOf } from "../layers/tree.ts";
@@ -49,6 +50,9 @@ export function* createVolume(
   timeoutMs: number,
 ): Task<VolumeStatus | null> {
   const { host } = node;
+  const claim = newClaim(draft);
+  if (claim !== undefined && (draft.exclusive === false || draft.restore !== undefined))
+    throw new EngineError("BAD_OPTION", "a volume with a claim cannot be shared, or be a restore");
   const { maps, isUsed } = yield* callPaxos(
     node,
     { kind: "volume.list", local: false, stored: [] },
@@ -63,8 +67,9 @@ export function* createVolume(
   const presences = yield* node.releases.surveyForChange(timeoutMs);
   const { places } = host.layout();
   const first = newMap(host.random(), draft, rankForMirrors({ maps, presences, places }));
+  if (claim !== undefined) yield* checkClaimSupport(node, draft.name, presences);
   const plan = (yield* node.releases.mayWritePlans(presences)) ? first.plan : undefined;
-  const map = placed({ ...first, tree: draft.tree, plan }, draft, maps, presences);
+  const map = placed({ ...first, tree: draft.tree, plan, claim }, draft, maps, presences);
   const { name } = map;
   const exists = new EngineError("VOLUME_EXISTS", `a volume named ${name} exists already`);
   if (restore !== undefined && before && (yield* isUnfinished(node, before)))
@@ -116,14 +121,19 @@ function placed(
   return { ...map, owner };
 }
 
-/** Deletes a volume. `retired` lists the export names that no other volume gets (names.ts). */
+/**
+ * Deletes a volume. `retired` lists the export names that no other volume gets (names.ts).
+ * An assigned volume is deleted only if `expected` names its attachment.
+ */
 export function* deleteVolume(
   node: VolumeNode,
   name: string,
   timeoutMs: number,
   withSnapshots = false,
+  expected: string | null = null,
 ): Task<{ name: string; deleted: true; retired: string[] }> {
   const map = yield* findMap(node, name);
+  if (!mayDelete(map, expected)) throw new EngineError("VOLUME_ASSIGNED", assignmentText(map));
   const clones = clonesOf(node.maps(), map.id);
   const { snapshots } = treeOf(map);
   if (clones.length > 0)
@@ -144,7 +154,12 @@ export function* deleteVolume(
       "volume.name",
       timeoutMs,
     );
-  yield* callPaxos(node, { kind: "volume.delete", name, id: map.id }, "volume.map", timeoutMs);
+  const { id } = map;
+  const request =
+    expected === null || map.claim?.assignment == null
+      ? ({ kind: "volume.delete", name, id } as const)
+      : ({ kind: "volume.delete-assigned", name, id, attachment: expected } as const);
+  yield* callPaxos(node, request, "volume.map", timeoutMs);
   node.announce();
   yield* until((done) => node.refresh(done));
   if (retired.includes(name)) yield* clearClientRecords(node, map.id);
@@ -166,12 +181,31 @@ function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   return [...(isHeld ? [map.name] : []), ...(node.maps()[0]?.id === map.id ? [""] : [])];
 }
 
-/** Throws VOLUME_CONFLICT unless a volume of an earlier release may get its plan. */
-function* checkPlanSupport(node: VolumeNode, name: string, presences: PresenceByNode): Task {
-  if (yield* node.releases.mayWritePlans(presences)) return;
+/** Whether every member can read a map of format 4. */
+function* isFinalized(node: VolumeNode, presences: PresenceByNode): Task<boolean> {
+  if (yield* node.releases.mayWritePlans(presences)) return true;
   // This node's store may not yet have a `node finalize` that was answered a moment ago.
   yield* sleep(node.host, node.host.limits.lagMs, "command");
-  if (yield* node.releases.mayWritePlans(presences)) return;
+  return yield* node.releases.mayWritePlans(presences);
+}
+
+/** Throws VOLUME_CONFLICT unless a volume may get a claim. */
+export function* checkClaimSupport(
+  node: VolumeNode,
+  name: string,
+  presences: PresenceByNode,
+): Task {
+  if (yield* isFinalized(node, presences)) return;
+  throw new EngineError(
+    "VOLUME_CONFLICT",
+    `${name} can have a claim or an assignment only once the upgrade is finalized`,
+    { hint: "upgrade every node and run `cairn node finalize`" },
+  );
+}
+
+/** Throws VOLUME_CONFLICT unless a volume of an earlier release may get its plan. */
+function* checkPlanSupport(node: VolumeNode, name: string, presences: PresenceByNode): Task {
+  if (yield* isFinalized(node, presences)) return;
   throw new EngineError(
     "VOLUME_CONFLICT",
     `${name} can record a number of mirrors only once the upgrade is finalized`,

@@ -339,6 +339,7 @@ export const MARKS: Readonly<Record<string, string>> = {
   "volume.deposed": "An owner learns that the volume has a newer epoch.",
   "volume.edited": "The owner has committed an operator's change to the volume's map.",
   "volume.handover": "The owner gives the volume up, and asks a clean mirror to claim it.",
+  "volume.assigned": "A claimed volume has got or lost its assignment, or is no longer new.",
   "volume.holder": "A host has taken or released an exclusive volume.",
   "volume.files-missing": "A mirror starts without some of its files, so its node has it repaired.",
   "volume.refilled": "A mirror that lacked files has been compared with the others, and repaired.",

@@ -183,6 +183,8 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "volume.swap":
     "A node asks the store to replace a volume's map, unless that has changed meanwhile.",
   "volume.delete": "A node asks the store to delete a volume's map.",
+  "volume.delete-assigned":
+    "A node asks the store to delete the map of a volume, and names the attachment that it is assigned to.",
   "volume.list": "A node asks the store for the maps of all volumes.",
   "volume.link": "A node turns a connection into a link for the messages of volumes.",
   "volume.lane-link":

@@ -173,6 +173,10 @@ export class ClientSessions {
       if (!replay.isWanted()) continue;
       const entry: ClientSessions["replayed"][number] = { replay, result: null };
       this.replayed.push(entry);
+      if (!this.exclusive.mayReplay(replay.message.lost)) {
+        entry.result = ioResult("EPERM");
+        continue;
+      }
       this.replayer = this.hooks.replayer(replay);
       this.replayer.write(replay.message, 0, (result) => {
         entry.result = result;

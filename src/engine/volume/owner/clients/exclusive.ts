@@ -2,7 +2,7 @@
  * The rule of an exclusive volume: one client host or attachment, the holder, writes. It takes the
  * volume with its first write, and keeps it until it closes its last connection or is detached. The
  * map records both, so they outlive the owner. The writes of a successor wait until then.
- * Of the holder's plain connections, only one writes.
+ * Of the holder's plain connections, only one writes. Only its assigned attachment takes a claimed volume.
  */
 import type { Task } from "../../../host/task.ts";
 import type { ExclusiveState } from "../../../wire/volume-messages.ts";
@@ -14,6 +14,8 @@ import {
   pruneBindings,
   type VolumeCaller,
 } from "../../access.ts";
+import { claimAdmits, isFenced } from "../../assignment/rules.ts";
+import type { Stamp } from "../../stamp.ts";
 import type { OwnerState } from "../state.ts";
 import { awaitIdleMap, swapMap } from "../swap.ts";
 import { attachmentOf, isOtherProcess } from "./generations.ts";
@@ -70,8 +72,15 @@ export class ExclusiveGuard {
     const { exclusive } = map;
     if (this.changeCount > 0 || (proposed ?? map).exclusive !== exclusive) return "wait";
     if (exclusive === undefined || this.writers.get(caller) === exclusive) return "go";
+    if (!claimAdmits(map, caller.id)) return "refuse";
     if (!admitsWriter(exclusive, caller) || this.displacesPlainHolder(caller)) return "refuse";
     return this.isNewProcess(caller) && this.mayHolderLive() ? "wait" : "go";
+  }
+
+  /** Whether a lost write with this stamp may be written again: no other attachment has got the volume since. */
+  mayReplay(lost: Stamp): boolean {
+    const { map, proposed } = this.owner;
+    return !isFenced(proposed ?? map, lost);
   }
 
   /** Counts time in which clients were served. */
@@ -161,6 +170,7 @@ export class ExclusiveGuard {
   private *taking(caller: VolumeCaller): Task {
     const { owner } = this;
     yield* awaitIdleMap(owner);
+    if (!claimAdmits(owner.map, caller.id)) return;
     const { exclusive: before, name } = owner.map;
     const exclusive = before && claimExclusive(before, caller);
     if (exclusive === before || !(yield* swapMap(owner, { exclusive }))) return;

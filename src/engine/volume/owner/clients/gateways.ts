@@ -8,6 +8,7 @@ import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import type { Task } from "../../../host/task.ts";
 import type { VolumeMessage, VolumeMessageOf } from "../../../wire/volume-messages.ts";
+import { claimAdmits } from "../../assignment/rules.ts";
 import type { Client, Disk } from "../../disk.ts";
 import { wasActivated } from "../../map.ts";
 import { type FromGateway, Stream } from "../../stream.ts";
@@ -155,6 +156,13 @@ export class Gateways {
   /** Closes the connections of a host. */
   detach(host: string): void {
     this.disconnect((session) => this.exclusive.hostOf(session) === host);
+  }
+
+  /** Closes the connections of the attachment that is about to lose the volume. */
+  displace(): void {
+    const { map } = this.owner;
+    this.leavers.clear();
+    this.disconnect(({ id }) => claimAdmits(map, id));
   }
 
   /** Treats the newest transaction as a foreign write, so that clients of disconnected gateways stop writing. */

@@ -8,6 +8,10 @@ const TAG = /#([0-9a-f]{16})\.(\d{1,10})/;
 
 export const ID_DIGITS = 10;
 export const PROCESS_DIGITS = 6;
+export const IDENTITY_DIGITS = 16;
+/** Follows the tag in a connection's ID, before the digest of the attachment's `--identity`. */
+const IDENTITY_SIGN = "~";
+const IDENTITY = /~([0-9a-f]{16})/;
 
 /** The identity of a `cairn volume attach` client, in hex. `id` survives restarts; `run` is new in each process. */
 export type Attachment = { readonly id: string; readonly run: string };
@@ -28,6 +32,15 @@ export function attachmentOf(id: string): Attachment | null {
   if (!generation.startsWith("0")) return null;
   return { id: client.slice(0, ID_DIGITS), run: client.slice(ID_DIGITS) };
 }
+
+/** Adds the digest of an attachment's `--identity` to its tag. */
+export const withIdentityDigest = (tag: string, digest: string): string =>
+  tag + IDENTITY_SIGN + digest;
+export const isIdentityDigest = (text: string): boolean =>
+  IDENTITY.exec(IDENTITY_SIGN + text)?.[1] === text;
+
+/** Extracts the digest of the attachment's `--identity` from a connection's ID, or returns null. */
+export const identityDigestOf = (id: string): string | null => IDENTITY.exec(id)?.[1] ?? null;
 
 /** Whether two connections come from different processes of the same `cairn volume attach` client. */
 export function isOtherProcess(id: string, otherId: string): boolean {

@@ -1,0 +1,29 @@
+/**
+ * What a CSI driver or an operator can ask any node about a volume's assignment. The owner decides,
+ * since it checks the writes.
+ */
+import type { Task } from "../../host/task.ts";
+import type { VolumeNode } from "../node.ts";
+import { checkClaimSupport } from "../operator/operator.ts";
+import { commandOwner, findMap } from "../operator/owner-calls.ts";
+import type { VolumeStatus } from "../status.ts";
+import type { AssignmentCommand } from "./commit.ts";
+import { checkAssignRequest } from "./rules.ts";
+
+/** A volume's status just after Paxos has committed its map. Only that can permit formatting. */
+export type CommittedStatus = VolumeStatus & { readonly isCommitted: true };
+
+/** Throws BAD_OPTION, NOT_FOUND, UNAVAILABLE, VOLUME_ASSIGNED, VOLUME_CONFLICT, VOLUME_SUSPENDED. */
+export function* changeAssignment(
+  node: VolumeNode,
+  name: string,
+  command: AssignmentCommand,
+  timeoutMs: number,
+): Task<CommittedStatus> {
+  if (command.kind === "assign") checkAssignRequest(command);
+  const { claim } = yield* findMap(node, name);
+  if (claim === undefined)
+    yield* checkClaimSupport(node, name, yield* node.releases.surveyForChange(timeoutMs));
+  const status = (yield* commandOwner(node, name, command, timeoutMs)) as VolumeStatus; // trusted: a member sent it
+  return { ...status, isCommitted: true };
+}
