@@ -5,6 +5,7 @@ import type { OverviewAnswer } from "../engine/admin/answers.ts";
 import { sizeText } from "../engine/base/text.ts";
 import { requestCluster } from "../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../engine/client/cluster.ts";
+import { codingWords, survivalText } from "../engine/health/coding.ts";
 import { command } from "./cli/spec.ts";
 import { formatTable } from "./cli/table.ts";
 
@@ -46,7 +47,7 @@ export const dfCommand = command({
   spellings: ["node df"],
   summary: "Show the used and free space of each node, and of the cluster",
   details:
-    "The figures are those of the nodes' file systems, so USED includes other programs' files. An object or a volume takes its size on each of up to three nodes. `cairn s3 du` and `cairn volume list` show what takes the space.",
+    "The figures are those of the nodes' file systems, so USED includes other programs' files. An object or a volume takes its size on each of up to three nodes, unless the object is erasure coded. `cairn s3 du` and `cairn volume list` show what takes the space.",
   args: [],
   options: [],
   errors: ["NOT_FOUND", "NOT_ALLOWED", "UNAVAILABLE"],
@@ -64,10 +65,14 @@ export const dfCommand = command({
       return [[id, ...cellsOf(space)], ...(parts.length > 1 ? parts : [])];
     });
     const total = sumOf(nodes);
+    const { coding = null, lossesSurvived = 0 } = overview.s3 ?? {};
+    const words = coding?.codes.length
+      ? [...codingWords(coding), survivalText(lossesSurvived)]
+      : [];
     const header = ["NODE", "SIZE", "USED", "FREE", "USE%"];
     await ctx.answer(
-      { ...total, nodes },
-      formatTable([header, ...rows, ["total", ...cellsOf(total)]]),
+      { ...total, nodes, savedBytes: coding?.savedBytes ?? 0 },
+      [formatTable([header, ...rows, ["total", ...cellsOf(total)]]), ...words].join("\n"),
     );
     const byHost = Map.groupBy(
       overview.nodes,

@@ -7,6 +7,7 @@ import { s3Audit } from "./audit/audit.ts";
 import { bucketAudit } from "./audit/bucket.ts";
 import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
+import { bucketClass, s3Coding } from "./coding.ts";
 import { identityCommands } from "./identities.ts";
 import { s3Import } from "./import.ts";
 import { issuerCommands } from "./issuers.ts";
@@ -43,6 +44,7 @@ export const s3Commands: readonly CommandSpec[] = [
   bucketLifecycle,
   bucketCors,
   bucketQuota,
+  bucketClass,
   bucketAudit,
   s3Ls,
   s3Du,
@@ -65,6 +67,7 @@ export const s3Commands: readonly CommandSpec[] = [
   ...issuerCommands,
   ...roleCommands,
   s3Status,
+  s3Coding,
   s3Gc,
   s3Scrub,
 ];

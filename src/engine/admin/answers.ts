@@ -223,6 +223,17 @@ export const nodeLocationSchema = {
   fingerprint: text,
 };
 
+export const codingSummary = {
+  isStandardCoded: flag,
+  standard: text,
+  reduced: text,
+  codes: list({ dataCount: uint, parityCount: uint, chunks: uint, bytes: number }),
+  savedBytes: number,
+  unconverted: { chunks: uint, bytes: number },
+  isReviewing: flag,
+  pause: orNull(text),
+};
+
 const survival = { survives: flag, reason: orNull(text) };
 
 export const overviewSchema = {
@@ -245,6 +256,9 @@ export const overviewSchema = {
     disk: optional(orNull({ freeBytes: number, totalBytes: number })),
     disks: optional(list(dataDisk)),
   }),
+  s3: optional(
+    orNull({ coding: optional(orNull(codingSummary)), lossesSurvived: optional(number) }),
+  ),
   lastBackup: orNull(text),
   scrubAgesMs: byName(orNull(number)),
   awaitsFinalize: flag,
@@ -460,6 +474,8 @@ export const s3Status = {
   isGcHeld: optional(flag),
   /** For each zone, the number of chunks that exist only there. Null until they are counted. */
   confined: optional(orNull(byName(uint))),
+  /** 0.8.0 omits this. */
+  coding: optional(codingSummary),
   auditBacklog: optional(uint),
   auditWaitsSinceMs: optional(orNull(number)),
   audited: optional(list({ name: text, records: uint, unlogged: uint })),

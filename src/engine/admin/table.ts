@@ -25,6 +25,7 @@ import {
   accessKey,
   clusterMap,
   clusterRolesSchema,
+  codingSummary,
   comparisonSchema,
   dataDisk,
   jobSchema,
@@ -415,6 +416,13 @@ export const ROUTES = {
     // Only an explicit null removes a quota.
     body: { bucket: text, quotaBytes: orNull(uint), ifQuotaBytes: optional(orNull(uint)) },
     answer: { isSet: flag, usedBytes: number },
+  },
+  "POST /s3/coding": { ...S3_POST, body: { isStandardCoded: flag }, answer: codingSummary },
+  "GET /s3/class": { query: ["bucket"], answer: { storageClass: text, form: text } },
+  "POST /s3/class": {
+    ...S3_POST,
+    body: { bucket: text, storageClass: oneOf("STANDARD", "REDUCED_REDUNDANCY") },
+    answer: { storageClass: text, form: text },
   },
   "POST /s3/restart-audit": {
     ...S3_POST,

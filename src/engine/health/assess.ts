@@ -9,6 +9,7 @@ import type { NodeStatus } from "../admin/answers.ts";
 import { pluralized } from "../base/text.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import { clockProblems } from "./clocks.ts";
+import { codingWords, survivalText } from "./coding.ts";
 import {
   drainReservationOf,
   isDrainedNodeBack,
@@ -37,6 +38,7 @@ import {
   LOG_PRIMARY,
   LOG_SECONDARIES,
   LOG_STORAGE,
+  lossesSurvivedBy,
   quorumFix,
   quorumGist,
   quorumText,
@@ -386,7 +388,8 @@ function assessVolumes(
   };
 }
 
-function s3Of({ nodes }: ObservedCluster, s3: S3Counts, now: Date): S3Overview {
+function s3Of(seen: ObservedCluster, s3: S3Counts, now: Date): S3Overview {
+  const { nodes } = seen;
   const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs } = s3;
   const perNode = (name: MetricName): number[] =>
     nodes.flatMap(({ metrics }) => metricSum(metrics, name) ?? []);
@@ -397,6 +400,8 @@ function s3Of({ nodes }: ObservedCluster, s3: S3Counts, now: Date): S3Overview {
     missingCopies: perNode(METRICS.chunkCopiesMissing).reduce((sum, each) => sum + each, 0),
     // The maximum is used, not the sum, since several nodes find the same lost chunks.
     lostChunks: Math.max(0, ...perNode(METRICS.chunksLost)),
+    coding: s3.coding,
+    lossesSurvived: lossesSurvivedBy(seen, s3),
     auditBacklog,
     auditWaitMs: Math.max(0, now.getTime() - (auditWaitsSinceMs ?? now.getTime())),
     audited: s3.audited,
@@ -518,6 +523,8 @@ function assessS3(
     summary: [
       ...(s3 === null ? [] : [pluralized(s3.buckets, "bucket")]),
       `${pluralized(gateways, "gateway")} serving`,
+      ...codingWords(s3?.coding ?? null),
+      ...(s3?.coding?.codes.length ? [survivalText(s3.lossesSurvived)] : []),
       ...(lostChunks > 0 ? ["objects lost"] : []),
       ...(auditBacklog > 0 ? [unlogged] : []),
       ...(unsent > 0 ? [`${pluralized(unsent, "change")} waiting for subscribers`] : []),

@@ -7,7 +7,7 @@
 import type { NodeStatus } from "../admin/answers.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { METRICS } from "../http/metrics.ts";
-import { COPY_COUNT } from "../s3/metadata/schema.ts";
+import { readMarginOf } from "./coding.ts";
 import { hasNoInodes, isGaugeSet, type ObservedCluster, type ObservedNode } from "./members.ts";
 import type { ObservedVolume, Quorum, S3Overview, ServiceName } from "./overview.ts";
 
@@ -34,15 +34,14 @@ export type JudgedQuorum = Quorum & {
 
 /** Assesses all quorums, or none if no node answered. `log` is the status from the best-informed node. */
 export function assessQuorums(
-  { nodes, voters, leaving, brokenLinks }: ObservedCluster,
+  seen: ObservedCluster,
   log: NodeStatus["log"],
   volumes: readonly ObservedVolume[],
   s3: S3Overview | null,
 ): JudgedQuorum[] {
+  const { nodes, voters, brokenLinks } = seen;
   if (nodes.length === 0) return [];
-  const usable = nodes.filter(
-    (node) => node.isReached && !isOutOfService(node) && !isGaugeSet(node, METRICS.diskStalled),
-  );
+  const usable = usableOf(nodes);
   const judge = (
     rest: Pick<JudgedQuorum, "name" | "service" | "loss" | "grow">,
     members: readonly string[],
@@ -64,10 +63,7 @@ export function assessQuorums(
     nodes.filter(({ roles }) => roles.includes(role)).map(({ id }) => id);
   const primary = log?.primary ?? null;
   const hasS3 = nodes.some(({ status }) => status?.security.listen.s3 != null);
-  const stores = nodes
-    .filter(({ id, status }) => voters.includes(id) || status?.paxos?.isMember)
-    .map(({ id }) => id)
-    .filter((id) => !leaving.includes(id));
+  const stores = storesOf(seen).map(({ id }) => id);
   const grow = "add a member with `cairn node add NODE`";
   const ofLog = (name: string, loss: string, role: string) =>
     ({ name, service: "log", loss, grow: `give one more member the role ${role}` }) as const;
@@ -79,11 +75,10 @@ export function assessQuorums(
     hasS3 ? Math.min(S3_PUT_COPY_COUNT, stores.length) : 0,
     (node) => !isGaugeSet(node, METRICS.chunkStoreFull) && !hasNoInodes(node),
   );
-  const holders = nodes.filter(({ id }) => stores.includes(id));
   const reads = judge(
     { name: "S3", service: "s3", loss: "some objects may have no copy that can be read", grow },
     stores,
-    neededForReads(holders, usable, s3),
+    neededForReads(seen, s3),
     () => true,
   );
   return [
@@ -136,22 +131,30 @@ export function assessQuorums(
   ].filter(({ needed }) => needed > 0);
 }
 
-/**
- * How many of the nodes that store chunks must work, so that every chunk keeps a copy. Any nodes may share
- * a chunk, unless they are in one of three or more zones. So the missing nodes of such a zone count as one.
- */
-function neededForReads(
-  holders: readonly ObservedNode[],
-  usable: readonly ObservedNode[],
-  s3: S3Overview | null,
-): number {
+const usableOf = (nodes: readonly ObservedNode[]): ObservedNode[] =>
+  nodes.filter(
+    (node) => node.isReached && !isOutOfService(node) && !isGaugeSet(node, METRICS.diskStalled),
+  );
+
+/** The members that store chunks, and are not being removed. */
+const storesOf = ({ nodes, voters, leaving }: ObservedCluster): ObservedNode[] =>
+  nodes.filter(
+    ({ id, status }) => (voters.includes(id) || status?.paxos?.isMember) && !leaving.includes(id),
+  );
+
+type StoredCounts = Pick<S3Overview, "underReplicated" | "coding">;
+
+/** How many of the nodes that store chunks must work, so that every chunk can be read. */
+function neededForReads(seen: ObservedCluster, s3: StoredCounts | null): number {
+  const holders = storesOf(seen);
+  const usable = usableOf(holders);
   const missing = holders.filter((node) => !usable.includes(node));
-  const zonesOf = (nodes: readonly ObservedNode[]): number =>
-    new Set(nodes.map(({ id, zone }) => zone ?? `node ${id}`)).size;
-  const lostCount = zonesOf(holders) >= COPY_COUNT ? zonesOf(missing) : missing.length;
-  const margin = COPY_COUNT - 1 - Math.max(lostCount, Math.sign(s3?.underReplicated ?? 0));
-  return holders.length - missing.length - margin;
+  return usable.length - readMarginOf(holders, missing, s3);
 }
+
+/** How many more disks may be lost before some object may be unreadable. */
+export const lossesSurvivedBy = (seen: ObservedCluster, s3: StoredCounts): number =>
+  usableOf(storesOf(seen)).length - Math.max(1, neededForReads(seen, s3));
 
 /** The startup steps during which a node still does part of its work, and so may count towards some quorums. */
 const PARTIAL_STEPS: readonly string[] = ["secret", "quorum", "sync", "space", "replace"];

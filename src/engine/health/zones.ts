@@ -124,7 +124,9 @@ function logRisk({ seen, log }: ZoneFacts, loss: Loss): string | null {
 function chunkRisk({ s3 }: ZoneFacts, { zone }: Loss): string | null {
   if (s3?.confined == null) return "the chunks have not been counted yet";
   const count = new Map(Object.entries(s3.confined)).get(zone);
-  return count === undefined ? null : `it has the only copies of ${pluralized(count, "chunk")}`;
+  return count === undefined
+    ? null
+    : `it has the only copies of ${pluralized(count, "chunk")}${s3.coding?.codes.length ? ", or too many of their shards" : ""}`;
 }
 
 /** Why a volume would not survive the zone's loss, or null. A new owner must reach a mirror of every flush quorum. */

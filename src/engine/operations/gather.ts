@@ -144,6 +144,7 @@ function* s3CountsOf(source: ReportSource): Task<S3Counts | null> {
   return {
     ...counts,
     confined: s3Status.confined ?? null,
+    coding: s3Status.coding ?? null,
     audited: s3Status.audited ?? [],
     subscribers: s3Status.subscribers ?? [],
   } as S3Counts;

@@ -67,7 +67,11 @@ export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): 
     return all.length === 0 ? "–" : sizeText(all.reduce((a, b) => a + b));
   };
   return (
-    <Panel id="s3" title="S3" note="bytes of all copies, as of the last garbage collection">
+    <Panel
+      id="s3"
+      title="S3"
+      note="bytes of all copies and shards, as of the last garbage collection"
+    >
       <Figures
         figures={{
           Buckets: formatCount(s3?.buckets ?? null),
@@ -75,6 +79,8 @@ export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): 
           "Open uploads": formatCount(s3?.uploads ?? null),
           "Missing copies": formatCount(faults && faults.underReplicated + faults.missingCopies),
           "Lost chunks": formatCount(faults?.lostChunks ?? null),
+          "Lost disks survived": formatCount(s3 && Math.max(0, s3.lossesSurvived)),
+          "Saved by coding": s3?.coding ? sizeText(s3.coding.savedBytes) : "–",
           Garbage: total("garbageBytes"),
         }}
       />

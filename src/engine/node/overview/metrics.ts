@@ -33,6 +33,21 @@ export const overviewMetrics = ({
           "Chunks with too few copies.",
           s3.underReplicated,
         ),
+        gauge(
+          "cairn_cluster_chunks_losses_survived",
+          "Further lost disks that the weakest object survives.",
+          s3.lossesSurvived,
+        ),
+        gauge(
+          "cairn_cluster_coding_saved_bytes",
+          "Disk space that erasure coding saves against copies.",
+          s3.coding?.savedBytes ?? 0,
+        ),
+        gauge(
+          "cairn_cluster_unconverted_bytes",
+          "The size of the chunks that await a conversion between copies and shards.",
+          s3.coding?.unconverted.bytes ?? 0,
+        ),
       ]),
   {
     name: "cairn_cluster_service_state",

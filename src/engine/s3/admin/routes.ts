@@ -29,6 +29,7 @@ import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
 import { type SubscriberLag, subscriberLags } from "../feed/read.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
+import { type CodingSummary, codingSummaryOf } from "./coding.ts";
 
 /** `/s3/status` counts rows of each kind up to this many. */
 export const STATUS_ROWS_MAX = 10_000;
@@ -71,6 +72,7 @@ type Counts = RelayBacklog &
     audited: BucketAuditInfo[];
     subscribers: SubscriberLag[];
     confined: Record<string, number> | null;
+    coding: CodingSummary;
   };
 type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
   readonly id: string;
@@ -89,6 +91,7 @@ const UNCOUNTED: Record<keyof Counts, undefined> = {
   underReplicated: undefined,
   isGcHeld: undefined,
   confined: undefined,
+  coding: undefined,
   audited: undefined,
   subscribers: undefined,
   auditBacklog: undefined,
@@ -205,6 +208,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     underReplicated: count(rows, prefixes.owed),
     isGcHeld: rows.has(rowKeys.gcHold()),
     confined: confined && Object.fromEntries(confined),
+    coding: codingSummaryOf(table, rows),
     ...backlogOf(rows),
     audited: auditedBuckets(rows),
     subscribers: subscriberLags(rows),

@@ -37,7 +37,7 @@ type QuotaRequest = {
 };
 type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
 
-function bucketNamed(rows: S3Rows, name: string | undefined): Bucket {
+export function bucketNamed(rows: S3Rows, name: string | undefined): Bucket {
   const bucket = name === undefined ? null : findBucket(rows, name);
   if (bucket === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(name)}`);
   return bucket;

@@ -1,0 +1,104 @@
+/**
+ * The admin routes behind `cairn s3 coding` and `cairn s3 bucket class`, and the summary of erasure coding
+ * that the status of S3 has.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
+import { storageClassOf } from "../api/objects/attributes.ts";
+import { readBarrier } from "../chunks/deps.ts";
+import type { S3Node } from "../chunks/node.ts";
+import type { ConversionPause } from "../chunks/repair/converter.ts";
+import { codingTotalsIn, layoutRulesIn } from "../metadata/chunk-table.ts";
+import { codeName, codeOf, shardCountOf } from "../metadata/codes.ts";
+import { assuredS3Format, CODING_FORMAT, s3FormatOf } from "../metadata/format.ts";
+import { codesOfClass, copyCountAmong } from "../metadata/layout.ts";
+import { isReviewDue } from "../metadata/review.ts";
+import type { S3Rows } from "../metadata/rows.ts";
+import { bucketNamed } from "./usage.ts";
+
+export type CodingSummary = {
+  readonly isStandardCoded: boolean;
+  /** The form that a large new chunk of each class gets: a code such as `4+2`, or `copies`. */
+  readonly standard: string;
+  readonly reduced: string;
+  /** The codes that protect some chunks. */
+  readonly codes: readonly Readonly<
+    Record<"dataCount" | "parityCount" | "chunks" | "bytes", number>
+  >[];
+  /** About how much more disk those chunks would take as copies. */
+  readonly savedBytes: number;
+  readonly unconverted: { readonly chunks: number; readonly bytes: number };
+  /** Whether the leader is still looking for chunks to convert. */
+  readonly isReviewing: boolean;
+  /** Why the answering node converts nothing now, or null. */
+  readonly pause: ConversionPause | null;
+};
+
+export function codingSummaryOf({ converter }: S3Node, rows: S3Rows): CodingSummary {
+  const rules = layoutRulesIn(rows);
+  const totals = codingTotalsIn(rows);
+  const formOf = (isReduced: boolean): string =>
+    codeName(codesOfClass(rules, isReduced)[0] ?? null);
+  const codes = totals.codes
+    .filter(({ count }) => count > 0)
+    .map((each) => ({ ...codeOf(each), chunks: each.count, bytes: each.bytes }));
+  const savedOf = (code: (typeof codes)[number]): number =>
+    code.bytes * Math.max(0, copyCountAmong(rules.staying) - shardCountOf(code) / code.dataCount);
+  return {
+    isStandardCoded: rules.coding?.isStandardCoded === true,
+    standard: formOf(false),
+    reduced: formOf(true),
+    codes,
+    savedBytes: Math.round(codes.reduce((sum, code) => sum + savedOf(code), 0)),
+    unconverted: { chunks: totals.unconverted.count, bytes: totals.unconverted.bytes },
+    isReviewing: isReviewDue(rows),
+    pause: totals.unconverted.count === 0 ? null : converter.pause,
+  };
+}
+
+/** Raises the rows to the format that has shards. Throws USAGE until the upgrade is finalized. */
+function* requireCoding({ deps, upgrader }: S3Node): Task {
+  yield* readBarrier(deps);
+  if (Math.max(deps.read(s3FormatOf), deps.read(assuredS3Format)) < CODING_FORMAT)
+    throw new EngineError("USAGE", "erasure coding needs a finalized upgrade", {
+      hint: "upgrade every node and run `cairn node finalize`, which rules out 0.8.0",
+    });
+  yield* upgrader.require(CODING_FORMAT);
+}
+
+export function* setCoding(
+  table: S3Node,
+  { isStandardCoded }: Pick<CodingSummary, "isStandardCoded">,
+): Task<CodingSummary> {
+  yield* requireCoding(table);
+  const { error } = yield* table.commit({ kind: "set-coding", isStandardCoded });
+  if (error !== "") throw new EngineError("FAILED", `the leader refused the change: ${error}`);
+  return table.deps.read((rows) => codingSummaryOf(table, rows));
+}
+
+/** A bucket's default class, and the form that its large objects get. */
+type BucketClass = { readonly storageClass: string; readonly form: string };
+
+export function* readBucketClass(table: S3Node, name: string | undefined): Task<BucketClass> {
+  yield* readBarrier(table.deps);
+  return table.deps.read((rows) => {
+    const bucket = bucketNamed(rows, name);
+    const { standard, reduced } = codingSummaryOf(table, rows);
+    return { storageClass: storageClassOf(bucket), form: bucket.isReduced ? reduced : standard };
+  });
+}
+
+export function* setBucketClass(
+  table: S3Node,
+  { bucket, storageClass }: { readonly bucket: string; readonly storageClass: string },
+): Task<BucketClass> {
+  yield* requireCoding(table);
+  const { id } = table.deps.read((rows) => bucketNamed(rows, bucket));
+  const isReduced = storageClass === storageClassOf({ isReduced: true });
+  const command = { kind: "set-class", by: "", bucket, bucketId: id, isReduced } as const;
+  const { error } = yield* table.commit(command);
+  if (error === "NoSuchBucket")
+    throw new EngineError("NOT_FOUND", `the bucket ${bucket} was deleted`);
+  if (error !== "") throw new EngineError("FAILED", `the leader refused the change: ${error}`);
+  return yield* readBucketClass(table, bucket);
+}

@@ -1,0 +1,110 @@
+/** A reduced bucket on three real nodes, with the AWS SDK and the commands. */
+import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import type { S3 } from "@aws-sdk/client-s3";
+import { liveCluster } from "../../cluster/cluster.ts";
+import { must } from "../../cluster/members.ts";
+import { bytesAt, chunkFiles, flipBit, md5, outcomeOf, randomBytes, sdkAt } from "../cluster.ts";
+import { diskBytesOf, MIB, settledAs } from "./live.ts";
+
+setDefaultTimeout(300_000);
+const live = liveCluster();
+const Bucket = "coded";
+const bodies = new Map<string, Uint8Array>();
+let a: S3;
+
+async function put(Key: string, bytes: number, more: object = {}): Promise<void> {
+  bodies.set(Key, randomBytes(bytes));
+  await a.putObject({ Bucket, Key, Body: bodies.get(Key)!, ...more });
+}
+async function expectAllAt(s3: S3): Promise<void> {
+  for (const [key, body] of bodies)
+    expect(md5(await bytesAt(s3, Bucket, key)), key).toBe(md5(body));
+}
+const classOf = async (Key: string) => (await a.headObject({ Bucket, Key })).StorageClass;
+async function diskShare(): Promise<number> {
+  await must(live, "s3", "gc", "--grace", "0", "--yes");
+  return diskBytesOf(live) / bodies.values().reduce((sum, { length }) => sum + length, 0);
+}
+
+beforeAll(async () => {
+  a = sdkAt(live, 0, 5);
+  await a.createBucket({ Bucket });
+});
+
+test("a bucket's class converts what it has, and halves its disk", async () => {
+  await put("before", 2 * MIB);
+  expect(await diskShare()).toBeCloseTo(3, 2);
+  expect(await must(live, "s3", "bucket", "class", Bucket, "reduced")).toBe(
+    "coded: REDUCED_REDUNDANCY, so large objects are 2+1 shards, which take 1.5 times their size and survive 1 lost disk\n",
+  );
+  await settledAs(live, "2+1");
+  expect(await classOf("before")).toBe("REDUCED_REDUNDANCY");
+  expect(await diskShare()).toBeCloseTo(1.5, 2);
+  expect(await must(live, "s3", "coding")).toContain("coding saves 3 MiB of disk");
+  expect(await must(live, "df")).toContain("the weakest object survives 1 lost disk");
+});
+
+test("uploads of every kind read back, also in ranges across stripes", async () => {
+  for (const bytes of [MIB / 2, MIB / 2 + 1, 0.75 * MIB, 0.75 * MIB + 1, MIB - 1])
+    await put(`plain${bytes}`, bytes);
+  await put("sealed", MIB + 5, { ServerSideEncryption: "AES256" });
+  const parts = [randomBytes(5 * MIB), randomBytes(700_000)];
+  const upload = { Bucket, Key: "parts" };
+  const { UploadId } = await a.createMultipartUpload(upload);
+  const Parts = [];
+  for (const [at, Body] of parts.entries()) {
+    const { ETag } = await a.uploadPart({ ...upload, UploadId, PartNumber: at + 1, Body });
+    Parts.push({ ETag, PartNumber: at + 1 });
+  }
+  await a.completeMultipartUpload({ ...upload, UploadId, MultipartUpload: { Parts } });
+  bodies.set("parts", Buffer.concat(parts));
+  for (const at of [0, 1, 2]) await expectAllAt(sdkAt(live, at));
+  for (const [Key, from, to] of [
+    ["parts", MIB / 4 - 1, MIB / 2 + 1],
+    ["parts", 5 * MIB - 3, 5 * MIB + 699_999],
+    ["sealed", 300_000, 800_000],
+  ] as const) {
+    const { Body } = await a.getObject({ Bucket, Key, Range: `bytes=${from}-${to}` });
+    expect(md5(await Body!.transformToByteArray())).toBe(md5(bodies.get(Key)!.slice(from, to + 1)));
+  }
+});
+
+test("a standard copy of a reduced object has data of its own, and an unknown class is refused", async () => {
+  await settledAs(live, "2+1");
+  await diskShare();
+  const before = diskBytesOf(live);
+  await a.copyObject({ Bucket, Key: "safe", CopySource: "coded/before", StorageClass: "STANDARD" });
+  bodies.set("safe", bodies.get("before")!);
+  await settledAs(live, "2+1");
+  await diskShare();
+  expect(await classOf("safe")).toBeUndefined();
+  expect((diskBytesOf(live) - before) / (2 * MIB)).toBeCloseTo(3, 2);
+  expect(await outcomeOf(a.putObject({ Bucket, Key: "x", Body: "x", StorageClass: "GLACIER" }))).toBe(
+    "400 InvalidStorageClass",
+  );
+  expect((await live.run("s3", "bucket", "class", Bucket, "cold")).stderr).toContain(
+    "expected standard or reduced",
+  );
+});
+
+test("a damaged shard is never served, and a scrub rebuilds it", async () => {
+  await diskShare();
+  for (const file of chunkFiles(live.path("b"))) flipBit(file, 1_000);
+  await expectAllAt(sdkAt(live, 1));
+  await must(live, "s3", "scrub");
+  await live.stopUp();
+  await live.start("a", "b");
+  await expectAllAt(a);
+  expect((await live.run("status")).stdout).toContain("the weakest object survives no lost disk");
+});
+
+test("an upload while a node is down becomes shards when it is back", async () => {
+  await put("during", MIB);
+  await live.start("c");
+  await settledAs(live, "2+1");
+  await expectAllAt(sdkAt(live, 2, 5));
+  await must(live, "s3", "bucket", "class", Bucket, "standard");
+  await settledAs(live);
+  expect(await diskShare()).toBeCloseTo(3, 2);
+  await expectAllAt(a);
+});
