@@ -41,7 +41,7 @@ export const nodeBackup = command({
   name: "node backup",
   summary: "Copy the directory of one running or stopped node",
   details:
-    "The copy lacks the blocks of volumes, and the S3 data that only other nodes hold. `cairn backup create` saves the whole cluster.",
+    "The copy lacks the blocks of volumes, the S3 data that only other nodes hold, and all erasure-coded objects. `cairn backup create` saves the whole cluster.",
   args: [
     {
       name: "node",
@@ -119,10 +119,14 @@ export const nodeBackup = command({
       ctx.logLine(
         `${primary} is the log's primary: back it up too. A log cannot sign again from a copy that lacks its key or its newest signed entries`,
       );
-    const { volumes, chunks, chunkBytes } = copied.leftOut;
+    const { volumes, chunkBytes, codedBytes } = copied.leftOut;
+    const copyBytes = chunkBytes - codedBytes;
     const parts = [
       ...(volumes.length === 0 ? [] : [`the blocks of the volumes ${volumes.join(", ")}`]),
-      ...(chunks === 0 ? [] : [`${sizeText(chunkBytes)} of objects that have no copy on ${id}`]),
+      ...(copyBytes === 0 ? [] : [`${sizeText(copyBytes)} of objects that have no copy on ${id}`]),
+      ...(codedBytes === 0
+        ? []
+        : [`${sizeText(codedBytes)} of erasure-coded objects, which no node can read alone`]),
       ...absent.map((dir) => `the chunks on the missing disk ${dir}`),
     ];
     if (parts.length > 0)

@@ -33,7 +33,7 @@ export const nodeRecover = command({
   name: "node recover",
   summary: "Restart a cluster from one survivor or a backup, after most disks are lost",
   details:
-    "The survivor must be stopped. Writes that only the other nodes held are lost. The log takes no entries until `cairn log resume`.\nVersion numbers jump to a value taken from the clock, so that none is reused. Earlier history is dropped, so watchers must scan again. S3 objects whose data has no copy on this node stay listed but cannot be read.",
+    "The survivor must be stopped. Writes that only the other nodes held are lost. The log takes no entries until `cairn log resume`.\nVersion numbers jump to a value taken from the clock, so that none is reused. Earlier history is dropped, so watchers must scan again. S3 objects whose data has no copy on this node stay listed but cannot be read. One node cannot read an erasure-coded object, so a cluster that has any needs --accept-loss.",
   args: [{ name: "node", description: "the survivor with the newest data" }],
   options: [
     {
@@ -41,11 +41,17 @@ export const nodeRecover = command({
       type: "flag",
       description: "give up signed log entries that the survivor lacks; this forks the log",
     },
+    {
+      name: "accept-loss",
+      type: "flag",
+      description: "give up the erasure-coded S3 objects, of which the survivor has too few shards",
+    },
   ],
   errors: [
     "PAXOS_QUORUM",
     "SYNC_BEHIND",
     "NODE_RUNNING",
+    "NODE_HAS_DATA",
     "NEEDS_ANSWER",
     "NOT_READY",
     "PAXOS_REGRESSED",
@@ -56,6 +62,7 @@ export const nodeRecover = command({
   async run(ctx) {
     const { loadNode } = await import("../../engine/config/config.ts");
     const { openRecovery } = await import("../../engine/node/directory/recover.ts");
+    const { acceptedLossText } = await import("../../engine/operations/recover.ts");
     const dir = await resolveNodeDir(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);
@@ -66,6 +73,8 @@ export const nodeRecover = command({
     await using recovery = await openRecovery(node, ctx.options["rewind-log"]);
     const { plan } = recovery;
     const unseen = await inspectOthers(dir, cluster, recovery, ctx.timeoutMs);
+    const loss = acceptedLossText(recovery, ctx.options["accept-loss"]);
+    const objects = loss === null ? "" : ` WARNING: ${loss}, so those objects are lost.`;
     const mirrors = mirrorNamesIn(dir);
     const volumes =
       mirrors === null
@@ -75,8 +84,8 @@ export const nodeRecover = command({
       ? ""
       : ` The new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so a second recovery from the same data would reuse them. If the clock is wrong, set it first.`;
     const log = gapText(recovery, ctx.options["rewind-log"]);
-    if (!(await ctx.confirm(`${planText(plan, dir, unseen)}${volumes} ${HOLD_TEXT}${log}${clock}`)))
-      return;
+    const losses = `${planText(plan, dir, unseen)}${objects}${volumes}`;
+    if (!(await ctx.confirm(`${losses} ${HOLD_TEXT}${log}${clock}`))) return;
     const version = await recovery.run();
     const text = `${plan.id} is the only member from version ${version} on. Start it${plan.leaving.length === 0 ? "" : ", then replace the others one at a time"}:`;
     const steps =

@@ -23,7 +23,7 @@ export const nodeRemove = command({
   spellings: ["node delete"],
   summary: "Move a member's data to the other members, and remove it permanently",
   details:
-    "It hands the member's roles in the log to other members where they would be lacking, and moves its S3 chunks and volume mirrors. It refuses to drop the last copy of anything. --timeout limits the time without progress. If it is interrupted, run it again, or with --cancel.",
+    "It hands the member's roles in the log to other members where they would be lacking, and moves its S3 chunks and volume mirrors. It refuses to drop the last copy of anything, or a shard that an object needs. Objects whose erasure code needs more members than will remain are converted first, and it refuses if they will not fit. --timeout limits the time without progress. If it is interrupted, run it again, or with --cancel.",
   args: [{ name: "node", description: "the member; it may be running, stopped or lost" }],
   options: [
     {

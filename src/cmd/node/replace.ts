@@ -40,7 +40,7 @@ export const nodeReplace = command({
   name: "node replace",
   summary: "Rebuild a member whose disk is lost, with an empty store",
   details:
-    "A config that is lost is derived from another member's, and listens as that one does. The node copies its S3 chunks back from the other nodes after it has started. Run `cairn s3 scrub` before you replace another node: it waits for that.",
+    "A config that is lost is derived from another member's, and listens as that one does. The node copies or rebuilds its S3 chunks from the other nodes after it has started. Run `cairn s3 scrub` before you replace another node: it waits for that.",
   args: [{ name: "node", description: "the member; its process must be stopped" }],
   options: [
     {

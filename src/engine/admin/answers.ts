@@ -532,7 +532,19 @@ export const JOB_REPORTS = {
     held: tally,
   },
   scrub: { ...repaired, ...lost },
-  census: { chunks: uint, short: uint, shortBytes: number, last: uint, lastBytes: number },
+  census: {
+    chunks: uint,
+    short: uint,
+    shortBytes: number,
+    last: uint,
+    lastBytes: number,
+    // 0.8.0 has no shards, and omits these.
+    coded: optional(uint),
+    converted: optional(uint),
+    neededBytes: optional(number),
+    eligibleBytes: optional(number),
+    roomBytes: optional(number),
+  },
   relieve: repaired,
   reseal: { keys: uint, objects: uint, rootAccounts: optional(texts) },
 };

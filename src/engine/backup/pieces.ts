@@ -40,12 +40,12 @@ export function pieceFinder(
 }
 
 /** Yields each piece with its data. Throws BACKUP_DAMAGED. */
-export async function* readPieces(
+export async function* readPieces<Piece extends ChunkPiece>(
   blobs: BlobStore,
-  pieces: Iterable<ChunkPiece> | AsyncIterable<ChunkPiece>,
+  pieces: Iterable<Piece> | AsyncIterable<Piece>,
   width?: number,
-): AsyncGenerator<{ readonly piece: ChunkPiece; readonly data: Uint8Array }> {
-  const requests: ChunkPiece[] = [];
+): AsyncGenerator<{ readonly piece: Piece; readonly data: Uint8Array }> {
+  const requests: Piece[] = [];
   async function* ids(): AsyncGenerator<BlobId> {
     for await (const piece of pieces) {
       requests.push(piece);

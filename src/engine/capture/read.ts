@@ -21,7 +21,7 @@ import { putWitnessFile } from "../log/merge/publish/witness-file.ts";
 import { fileError } from "../os/write-file.ts";
 import { readAccepted } from "../paxos/records.ts";
 import { peerAckRow } from "../paxos/remembered.ts";
-import { inlineRow, prefixes } from "../s3/metadata/schema.ts";
+import { type ChunkId, chunkRow, inlineRow, keyParts, prefixes } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { localKeys } from "../store/keys.ts";
 import { errnoOf } from "../store/os/file-system.ts";
@@ -176,6 +176,23 @@ function checkedDisk(
   return { dir: escapeLine(dir), state, isSeparate, key: key ?? reportedKey };
 }
 
+/** Returns a lookup of the sizes of coded chunks. It reads the rows of all nodes when it is first used. */
+function codedSizeFinder(captured: readonly Captured[]): (id: ChunkId) => number | undefined {
+  let sizes: Map<ChunkId, number> | null = null;
+  function* entries(): Generator<[ChunkId, number]> {
+    for (const node of captured)
+      for (const { key, value } of rowsOf(node, "replicated")) {
+        if (!equalBytes(key.subarray(0, prefixes.chunk.length), prefixes.chunk)) continue;
+        const { size, shards } = chunkRow.decode(value);
+        if (shards.length > 0) yield [keyParts.chunk(key), size];
+      }
+  }
+  return (id) => {
+    sizes ??= new Map(entries());
+    return sizes.get(id);
+  };
+}
+
 function imagesOf(captured: readonly Captured[]): NodeImage[] {
   const shared: BuiltLogPrefix[] = [];
   const nodes = captured.flatMap((node) =>
@@ -201,11 +218,12 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
     leaves: standInLeaves,
   });
   const stores = new StandInStores(captured, hashesOf(longest));
+  const codedSizeOf = codedSizeFinder(captured);
   return nodes.map(({ node, settings, log, facts }) => {
-    const { blockBytes } = settings.s3;
+    const shapes = { blockBytes: settings.s3.blockBytes, codedSizeOf };
     const chunks = allOf(node, "chunks").flatMap((each) => each.chunks);
     const small = chunks.flatMap((chunk): LazyRow[] => {
-      const value = { length: chunk.bytes, make: () => standInChunkBlock(chunk, 0, blockBytes) };
+      const value = { length: chunk.bytes, make: () => standInChunkBlock(chunk, 0, shapes) };
       return chunk.isRow ? [{ key: Uint8Array.fromHex(chunk.id), version: 0, value }] : [];
     });
     const [faults] = allOf(node, "faults");
@@ -239,7 +257,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       files: new Map([
         ...log.files(allOf(node, "file"), hashesOf(log)),
         ...witnessFiles(faults, settings, facts.timeMs),
-        ...standInFiles(node.records, blockBytes),
+        ...standInFiles(node.records, shapes),
       ]),
       events: node.events.map(escapeLine),
       notes: notesOf(problems),

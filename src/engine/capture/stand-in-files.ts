@@ -1,12 +1,15 @@
 /**
  * The chunks and mirrors of a capture as files (docs/design/capture.md). Their content is made when it
  * is read: a chunk is zeros, and a volume block is its write's epoch and sequence number, then zeros.
- * Both have the right checksums.
+ * Both have the right checksums, and the parity of a chunk is computed from those zeros.
  */
 import { type ImageFile, OWN_DISK_KEY } from "../assembly/image.ts";
 import { writeU32be, writeU64be } from "../base/bytes.ts";
-import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
+import { blockBytesIn, CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
+import { blocksOfFile, blocksOfSpan } from "../s3/chunks/coding/file-blocks.ts";
 import { CHUNKS_FOLDER, chunkPath, DAMAGED_FOLDER } from "../s3/chunks/storage/chunks.ts";
+import { chunkOfFile, isParity, shardPlaceOf } from "../s3/metadata/codes.ts";
+import type { ChunkId } from "../s3/metadata/schema.ts";
 import { extentFile } from "../volume/mirror/extents.ts";
 import { newSegmentBytes, segmentFile } from "../volume/mirror/journal.ts";
 import { readMirrorState, stateFilesIn } from "../volume/mirror/state-file.ts";
@@ -58,18 +61,42 @@ export function generatedFile(
 export const imageFileOf = (content: Uint8Array, size = content.length): ImageFile =>
   generatedFile(size, size, () => content);
 
-/** Generates one block of a stand-in chunk. The block of a damaged chunk fails its checksum. */
-export function standInChunkBlock(chunk: Chunk, index: number, blockBytes: number): Uint8Array {
-  const stride = blockBytes + CHECKSUM_BYTES;
-  const length = Math.min(stride, chunk.bytes - index * stride);
-  return chunk.isDamaged || length <= CHECKSUM_BYTES
-    ? new Uint8Array(length)
-    : makeBlock(chunk.id, index, [], length - CHECKSUM_BYTES);
+/** What the content of stand-in chunks depends on. `codedSizeOf` is undefined for a chunk without a row. */
+export type ChunkShapes = {
+  readonly blockBytes: number;
+  codedSizeOf(id: ChunkId): number | undefined;
+};
+
+const strideOf = ({ id }: Chunk, { blockBytes }: ChunkShapes): number =>
+  blockBytesIn(id, blockBytes) + CHECKSUM_BYTES;
+
+/** Generates one block of a stand-in copy or shard. The block of a damaged one fails its checksum. */
+export function standInChunkBlock(file: Chunk, index: number, shapes: ChunkShapes): Uint8Array {
+  const stride = strideOf(file, shapes);
+  const length = Math.min(stride, file.bytes - index * stride);
+  if (file.isDamaged || length <= CHECKSUM_BYTES) return new Uint8Array(length);
+  return (
+    parityBlock(file.id, index, shapes) ?? makeBlock(file.id, index, [], length - CHECKSUM_BYTES)
+  );
+}
+
+/** Computes a block of a parity shard, which covers the checksums of its stripe. Null for any other file, and for garbage. */
+function parityBlock(id: ChunkId, index: number, shapes: ChunkShapes): Uint8Array | null {
+  const place = shardPlaceOf(id);
+  if (place === null || !isParity(place)) return null;
+  const { blockBytes } = shapes;
+  const stripeBytes = place.dataCount * blockBytes;
+  const from = index * stripeBytes;
+  const leftBytes = (shapes.codedSizeOf(chunkOfFile(id)) ?? 0) - from;
+  if (leftBytes <= 0) return null;
+  const zeros = new Uint8Array(Math.min(stripeBytes, leftBytes));
+  const stripe = blocksOfSpan(chunkOfFile(id), from, zeros, blockBytes);
+  return blocksOfFile(id, from / blockBytes, stripe).blocks[0] ?? null;
 }
 
 export function* standInFiles(
   records: readonly CaptureRecord[],
-  blockBytes: number,
+  shapes: ChunkShapes,
 ): Generator<Named> {
   let pages = new Map<number, Uint8Array[]>();
   let disk: string | undefined;
@@ -89,10 +116,10 @@ export function* standInFiles(
           { ...imageFileOf(NOTHING, 1), disk: OWN_DISK_KEY },
         ];
       if (isRow) continue;
-      const blockAt = (index: number): Uint8Array => standInChunkBlock(chunk, index, blockBytes);
+      const blockAt = (index: number): Uint8Array => standInChunkBlock(chunk, index, shapes);
       yield onDisk([
         `${CHUNKS_FOLDER}/${chunkPath(id)}`,
-        generatedFile(bytes, blockBytes + CHECKSUM_BYTES, blockAt),
+        generatedFile(bytes, strideOf(chunk, shapes), blockAt),
       ]);
     }
   }

@@ -13,10 +13,12 @@ import type { NodeId } from "../../base/ids.ts";
 import { mapInOrder } from "../../base/in-order.ts";
 import { canSyncFileSystem, syncFileSystem } from "../../node/host/syncfs.ts";
 import type { Disk } from "../../node/store/disk.ts";
-import { CHECKSUM_BYTES, makeBlock } from "../../s3/chunks/blocks.ts";
+import { blockBytesIn, CHECKSUM_BYTES } from "../../s3/chunks/blocks.ts";
+import { blocksOfFile, blocksOfSpan } from "../../s3/chunks/coding/file-blocks.ts";
 import { DEFAULT_SETTINGS, SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
-import { preferredNodes } from "../../s3/chunks/placement.ts";
 import { CHUNKS_FOLDER, chunkPath } from "../../s3/chunks/storage/chunks.ts";
+import { filesOn, type Layout, strongestForm } from "../../s3/metadata/layout.ts";
+import type { ChunkId } from "../../s3/metadata/schema.ts";
 import { syncFolder } from "../../store/os/file-system.ts";
 import { type ChunkPiece, readPieces } from "../pieces.ts";
 import type { ReportBytes } from "../progress.ts";
@@ -32,6 +34,11 @@ const SAVE_PIECES = 65_536;
 
 export type ChunkDestination = { readonly dir: string; readonly disk: Disk };
 
+/** A piece with the files that the restored row of its chunk lists. */
+export type PlacedPiece = ChunkPiece & { readonly layout: Layout };
+/** The blocks of consecutive pieces of one chunk. They are whole stripes, or end the chunk. */
+type Run = { readonly first: PlacedPiece; blocks: Uint8Array[]; pieceCount: number; bytes: number };
+
 type ChunkPlaces = {
   readonly root: string;
   readonly homes: ReadonlyMap<NodeId, ChunkDestination>;
@@ -41,13 +48,14 @@ type ChunkPlaces = {
 /** Writes the chunks to the nodes' directories in `root`, resuming after the pieces that `step` has recorded. */
 export async function restoreChunks(
   blobs: BlobStore,
-  pieces: AsyncIterable<ChunkPiece>,
+  pieces: AsyncIterable<PlacedPiece>,
   { root, homes, step }: ChunkPlaces,
   advance: ReportBytes,
 ): Promise<void> {
-  const nodes = [...homes.keys()];
-  const homesOf = (piece: ChunkPiece): ChunkDestination[] =>
-    preferredNodes(nodes, piece.id).flatMap((id) => homes.get(id) ?? []);
+  const filesOf = ({ id, layout }: PlacedPiece): (ChunkDestination & { readonly id: ChunkId })[] =>
+    [...homes].flatMap(([node, { dir, disk }]) =>
+      filesOn({ ...layout, id }, node).map((file) => ({ dir, disk, id: file })),
+    );
   await using rootFile = await open(root, "r");
   const syncsEach = !canSyncFileSystem(root);
   const folders = new Set<string>();
@@ -59,7 +67,7 @@ export async function restoreChunks(
     smallBytes = 0;
     for (const [disk, batch] of batches) await disk.write({ db: "small", batch });
   };
-  const openIn = async ({ dir }: ChunkDestination, { id }: ChunkPiece): Promise<FileHandle> => {
+  const openIn = async (dir: string, id: ChunkId): Promise<FileHandle> => {
     const path = join(dir, CHUNKS_FOLDER, chunkPath(id));
     if (!folders.has(dirname(path))) {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
@@ -68,34 +76,28 @@ export async function restoreChunks(
     }
     return open(path, constants.O_WRONLY | constants.O_CREAT, 0o600);
   };
-  const write = async ({
-    piece,
-    data,
-  }: {
-    piece: ChunkPiece;
-    data: Uint8Array;
-  }): Promise<number> => {
-    const blocks = blocksOf(piece, data);
-    const first = piece.from / blockBytes;
-    const { length } = data;
-    freeBuffer(data);
+  const write = async (run: Run): Promise<Run> => {
+    const { first: piece, blocks } = run;
     if (piece.size <= SMALL_CHUNK_BYTES) {
       const put = {
         op: "put",
         key: Uint8Array.fromHex(piece.id),
         value: blocks[0] as Uint8Array,
       } as const;
-      for (const { disk } of homesOf(piece)) small.getOrInsert(disk, []).push(put);
+      for (const { disk } of filesOf(piece)) small.getOrInsert(disk, []).push(put);
       smallBytes += piece.size + 256;
-      return length;
+      return run;
     }
-    for (const home of homesOf(piece)) {
-      await using file = await openIn(home, piece);
-      await writeAll(file, blocks, first * (blockBytes + CHECKSUM_BYTES));
+    const written = new Set(blocks);
+    for (const { dir, id } of filesOf(piece)) {
+      const own = blocksOfFile(id, piece.from / blockBytes, blocks);
+      await using file = await openIn(dir, id);
+      await writeAll(file, own.blocks, own.index * (blockBytesIn(id, blockBytes) + CHECKSUM_BYTES));
       if (syncsEach) await file.sync();
+      for (const block of own.blocks) written.add(block);
     }
-    for (const block of blocks) freeBuffer(block);
-    return length;
+    for (const block of written) freeBuffer(block);
+    return run;
   };
   const first = step.position ?? 0;
   let count = first;
@@ -110,7 +112,7 @@ export async function restoreChunks(
   };
   const readFailures: unknown[] = [];
   /** A failed read only ends the stream, so that the pieces before it are still written and saved. */
-  async function* read(): AsyncGenerator<{ piece: ChunkPiece; data: Uint8Array }> {
+  async function* read(): AsyncGenerator<{ piece: PlacedPiece; data: Uint8Array }> {
     try {
       for await (const each of readPieces(blobs, after(first, pieces, advance))) {
         advance(each.data.length);
@@ -120,9 +122,9 @@ export async function restoreChunks(
       readFailures.push(error);
     }
   }
-  for await (const length of mapInOrder(read(), WRITES_MAX, write)) {
-    count++;
-    unsaved = { bytes: unsaved.bytes + length, count: unsaved.count + 1 };
+  for await (const { pieceCount, bytes } of mapInOrder(runsOf(read()), WRITES_MAX, write)) {
+    count += pieceCount;
+    unsaved = { bytes: unsaved.bytes + bytes, count: unsaved.count + pieceCount };
     if (unsaved.bytes >= SAVE_BYTES || unsaved.count >= SAVE_PIECES) await save();
     else if (smallBytes >= SMALL_BATCH_BYTES) await commitSmall();
   }
@@ -132,20 +134,31 @@ export async function restoreChunks(
 
 async function* after(
   count: number,
-  pieces: AsyncIterable<ChunkPiece>,
+  pieces: AsyncIterable<PlacedPiece>,
   advance: ReportBytes,
-): AsyncGenerator<ChunkPiece> {
+): AsyncGenerator<PlacedPiece> {
   let at = 0;
   for await (const piece of pieces)
     if (at++ < count) advance(piece.to - piece.from, 0);
     else yield piece;
 }
 
-function blocksOf({ id, from }: ChunkPiece, data: Uint8Array): Uint8Array[] {
-  return Array.from({ length: Math.ceil(data.length / blockBytes) }, (_, at) => {
-    const part = data.subarray(at * blockBytes, (at + 1) * blockBytes);
-    return makeBlock(id, from / blockBytes + at, [part], part.length);
-  });
+/** Joins the pieces that share a stripe. Progress is saved only after a run, so a restore resumes at a stripe. */
+async function* runsOf(
+  pieces: AsyncIterable<{ piece: PlacedPiece; data: Uint8Array }>,
+): AsyncGenerator<Run> {
+  let run: Run | null = null;
+  for await (const { piece, data } of pieces) {
+    run ??= { first: piece, blocks: [], pieceCount: 0, bytes: 0 };
+    run.blocks.push(...blocksOfSpan(piece.id, piece.from, data, blockBytes));
+    run.pieceCount++;
+    run.bytes += data.length;
+    freeBuffer(data);
+    const stripeBytes = (strongestForm(piece.layout)?.dataCount ?? 1) * blockBytes;
+    if (piece.to < piece.size && piece.to % stripeBytes !== 0) continue;
+    yield run;
+    run = null;
+  }
 }
 
 /** Writes the blocks at `position`. Throws STORE_FULL on a short write, the first sign of a full disk. */

@@ -7,12 +7,11 @@
 import { lstat, mkdir, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { utf8 } from "../../base/bytes.ts";
-import type { Op } from "../../base/effects.ts";
+import type { Op, Snapshot } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { sizeText } from "../../base/text.ts";
-import type { PutOp } from "../../client/store-rows.ts";
 import { KEPT_FOLDER } from "../../client/watch/kept.ts";
 import { CLUSTER_FILE, type Cluster } from "../../config/cluster-file.ts";
 import { replaceSecret, SECRET_FILE } from "../../config/cluster-secret.ts";
@@ -41,7 +40,6 @@ import { type LogHold, putLogHold } from "../../paxos/services/log-hold.ts";
 import { LOG_KIND_KEYS } from "../../paxos/services/log-kind.ts";
 import { storedView } from "../../paxos/services/view.ts";
 import type { Keyring } from "../../s3/api/auth/keys.ts";
-import { preferredNodes } from "../../s3/chunks/placement.ts";
 import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
 import { nextRowKey, S3Rows } from "../../s3/metadata/rows.ts";
 import { chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
@@ -50,7 +48,7 @@ import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../../store/os/fi
 import { hasPrefix } from "../chunk-list.ts";
 import { restoreLog } from "../log.ts";
 import type { VolumePosition } from "../merged-layers.ts";
-import { type ChunkPiece, pieceFinder } from "../pieces.ts";
+import { pieceFinder } from "../pieces.ts";
 import type { BackupProgress } from "../progress.ts";
 import type { PublishedLog } from "../published-log.ts";
 import type { Manifest } from "../repository/manifest.ts";
@@ -58,7 +56,8 @@ import type { OpenBackup } from "../repository/repository.ts";
 import { readRows, savedContents, savedCopies } from "../rows.ts";
 import type { RestoredSettings } from "../settings.ts";
 import { CLIENT_CA_FILE, settingsToRestore } from "../settings.ts";
-import { restoreChunks } from "./chunk-files.ts";
+import { type PlacedPiece, restoreChunks } from "./chunk-files.ts";
+import { OLD_LAYOUT_ROWS, RestoredLayouts } from "./chunk-layouts.ts";
 import { closeCluster, type LaterBackups } from "./ended-access.ts";
 import { RestoreJournal } from "./journal.ts";
 import type { EndedAccess } from "./later-backups.ts";
@@ -74,7 +73,7 @@ const LEFT_BEHIND = [
   ...["cluster/", "log/", "volume/"].map(utf8),
   prefixes.boot,
   prefixes.node,
-  prefixes.owed,
+  ...OLD_LAYOUT_ROWS,
   prefixes.garbage,
   prefixes.collected,
   prefixes.gcHold,
@@ -314,18 +313,11 @@ async function fillDisks(
   const [primary] = opened;
   invariant(primary !== undefined, "a cluster has a node");
   const names = nodes.map(({ self }) => self.name);
-  const placed = (row: PutOp): PutOp => {
-    if (!hasPrefix(row.key, prefixes.chunk)) return row;
-    const holders = preferredNodes(names, keyParts.chunk(row.key));
-    return {
-      ...row,
-      value: chunkRow.encode({ ...chunkRow.decode(row.value), holders, shards: [] }),
-    };
-  };
+  const layouts = withSnapshot(primary.disk, (snap) => new RestoredLayouts(names, snap));
   const pages = journal.step("pages");
   const advance = progress("keys and metadata", manifest.store.bytes);
   for await (const { rows, next } of readRows(blobs, manifest, advance, pages.position)) {
-    const batch = rows.filter(({ key }) => isCarried(key)).map(placed);
+    const batch = rows.filter(({ key }) => isCarried(key)).map((row) => layouts.restored(row));
     if (batch.length === 0) continue;
     for (const { disk } of opened) await disk.write({ db: "replicated", batch });
     await pages.save(next);
@@ -344,11 +336,9 @@ async function fillDisks(
   await journal.step("audits").save(restarted);
   const closing = await closeAccess(primary.disk, manifest, options);
   await journal.step("ended").save(closing.ended);
-  const leap = () => {
-    using snap = primary.disk.snapshot();
-    return planRestoreCommit(primary, snap, logRows);
-  };
-  const { batch, version, isFromClock } = leap();
+  const { batch, version, isFromClock } = withSnapshot(primary.disk, (snap) =>
+    planRestoreCommit(primary, snap, [...logRows, ...layouts.summaryOps(snap)]),
+  );
   if (!isFromClock)
     logLine(
       `the new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so another restore of this backup would reuse them`,
@@ -362,6 +352,11 @@ async function fillDisks(
     await disk.write({ db: "replicated", batch: [...ops, ...closing.ops, ...batch] });
   await journal.step("version").save(version);
   return version;
+}
+
+function withSnapshot<T>(disk: Disk, read: (snap: Snapshot) => T): T {
+  using snap = disk.snapshot();
+  return read(snap);
 }
 
 /** Plans the writes by which the access that later backups know as ended stays so. */
@@ -384,7 +379,7 @@ async function closeAccess(
 async function* piecesIn(
   disk: Disk,
   piecesOf: ReturnType<typeof pieceFinder>,
-): AsyncGenerator<ChunkPiece> {
+): AsyncGenerator<PlacedPiece> {
   const chunksFrom = (from: Uint8Array) => {
     using snap = disk.snapshot();
     const rows = snap.range("replicated", from, prefixEnd(prefixes.chunk), {
@@ -392,12 +387,13 @@ async function* piecesIn(
     });
     return Array.from(rows, ([key, value]) => ({
       id: keyParts.chunk(key),
-      size: chunkRow.decode(value).size,
+      ...chunkRow.decode(value),
     }));
   };
   for (let from: Uint8Array = prefixes.chunk; ; ) {
     const chunks = chunksFrom(from);
-    for (const chunk of chunks) yield* await piecesOf(chunk);
+    for (const chunk of chunks)
+      for (const piece of await piecesOf(chunk)) yield { ...piece, layout: chunk };
     const last = chunks.at(-1);
     if (last === undefined) return;
     from = nextRowKey(rowKeys.chunk(last.id));

@@ -14,7 +14,7 @@ import {
 } from "../../s3/api/body/checksums.ts";
 import { element } from "../../s3/api/body/xml.ts";
 import { Decryptor, decryptInline } from "../../s3/api/data/cipher.ts";
-import { tagXml } from "../../s3/api/objects/attributes.ts";
+import { storageClassOf, tagXml } from "../../s3/api/objects/attributes.ts";
 import { uriEncode } from "../../s3/api/request.ts";
 import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
 import { inlineDataOf } from "../../s3/metadata/objects.ts";
@@ -124,13 +124,13 @@ export class VersionUploader {
   }
 
   private headersOf(version: ObjectVersion): Record<string, string> {
-    const { headers, acl, isReduced, encryption } = version;
+    const { headers, acl, encryption } = version;
     const tagging = lateTagsOf(version) === null ? taggingOf(version) : "";
     return {
       ...Object.fromEntries(headers.map(({ name, value }) => [name, value])),
       ...(tagging !== "" && { "x-amz-tagging": tagging }),
       ...(acl !== null && (this.keepsAccess || acl === "private") && { "x-amz-acl": acl }),
-      ...(isReduced && { "x-amz-storage-class": "REDUCED_REDUNDANCY" }),
+      "x-amz-storage-class": storageClassOf(version),
       ...(encryption !== null && { "x-amz-server-side-encryption": "AES256" }),
     };
   }

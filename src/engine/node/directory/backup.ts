@@ -25,6 +25,7 @@ import { type FileLock, lockFile } from "../../os/lock.ts";
 import { FS_METADATA_NAMES } from "../../os/make-folder.ts";
 import { CONFIG_LIMIT, readStream } from "../../os/read-whole.ts";
 import { replaceFile } from "../../os/replace-file.ts";
+import { isReadableFrom } from "../../s3/metadata/layout.ts";
 import { chunkRow, prefixes } from "../../s3/metadata/schema.ts";
 import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import { diskFreeBytes, syncFolderNow } from "../../store/os/file-system.ts";
@@ -159,20 +160,23 @@ export type OmittedData = {
   readonly volumes: readonly string[];
   readonly chunks: number;
   readonly chunkBytes: number;
+  /** The part of `chunkBytes` that is erasure-coded. */
+  readonly codedBytes: number;
 };
 
 export function omittedDataOf(snap: Snapshot, self: NodeId): OmittedData {
   const below = (prefix: Uint8Array) => snap.range("replicated", prefix, prefixEnd(prefix));
-  let [chunks, chunkBytes] = [0, 0];
+  const omitted = { chunks: 0, chunkBytes: 0, codedBytes: 0 };
   for (const [, value] of below(prefixes.chunk)) {
-    const { holders, size } = chunkRow.decode(value);
-    if (holders.includes(self)) continue;
-    chunks++;
-    chunkBytes += size;
+    const chunk = chunkRow.decode(value);
+    if (isReadableFrom(chunk, (node) => node === self)) continue;
+    omitted.chunks++;
+    omitted.chunkBytes += chunk.size;
+    if (chunk.shards.length > 0) omitted.codedBytes += chunk.size;
   }
   const maps = Array.from(
     below(replicatedKeys.volumeMap("")),
     ([, value]) => mapRow.decode(value).map,
   );
-  return { volumes: maps.filter(mayHoldData).map(({ name }) => name), chunks, chunkBytes };
+  return { volumes: maps.filter(mayHoldData).map(({ name }) => name), ...omitted };
 }

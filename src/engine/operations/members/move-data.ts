@@ -22,13 +22,59 @@ export type MemberChunkCount = JobReport<"census">;
 export const chunksText = (count: number, bytes: number): string =>
   `${count} S3 ${count === 1 ? "chunk" : "chunks"} (${sizeText(bytes)})`;
 
+const hasShards = ({ coded = 0 }: MemberChunkCount): boolean => coded > 0;
+
+const countedText =
+  (id: string) =>
+  ({ chunks }: MemberChunkCount): string =>
+    `${chunks} chunks of ${id} counted`;
+
+/** Says what happens to a leaving member's chunks first, or returns null if nothing does. */
+export function chunkMoveText(census: MemberChunkCount): string | null {
+  const { short, shortBytes, converted = 0, neededBytes = 0 } = census;
+  if (short === 0) return null;
+  const chunks = chunksText(short, shortBytes);
+  if (!hasShards(census)) return `First, ${chunks} are copied to other members.`;
+  const conversion =
+    converted === 0
+      ? ""
+      : ` That converts ${converted} of them to another code, or to whole copies.`;
+  return `First, the other members build ${sizeText(neededBytes)} of shards or copies for ${chunks}.${conversion}`;
+}
+
+/**
+ * Says why the other members have no room for what replaces a member's shards, or returns null. The old
+ * files stay until the new ones are complete, so their space does not count.
+ */
+export function* lackOfRoomText(
+  others: NoPromptDeps,
+  id: string,
+  census: MemberChunkCount,
+): Task<string | null> {
+  if (!hasShards(census) || census.short === 0) return null;
+  const counts = yield* runJob(others, { name: "census", node: id }, countedText(id));
+  const tight: string[] = [];
+  let [offeredBytes, fittingBytes] = [0, 0];
+  for (const { node, result } of counts) {
+    if (result instanceof EngineError) throw result;
+    const { eligibleBytes = 0, roomBytes = 0 } = result;
+    offeredBytes += eligibleBytes;
+    fittingBytes += Math.min(eligibleBytes, roomBytes);
+    if (roomBytes < eligibleBytes) tight.push(`${node.id} has ${sizeText(roomBytes)} free`);
+  }
+  const { short, shortBytes, neededBytes = 0 } = census;
+  // What only a member that is down could take is no matter of space.
+  const lackingBytes = Math.min(neededBytes, offeredBytes) - fittingBytes;
+  if (lackingBytes <= 0) return null;
+  return `the other members lack ${sizeText(lackingBytes)} for the new shards or copies of ${chunksText(short, shortBytes)}: ${tight.join(", ")}`;
+}
+
 /** Counts a member's chunks on the first node that can. */
 export function* countChunksOn(others: NoPromptDeps, id: string): Task<MemberChunkCount> {
   const failures: EngineError[] = [];
   for (const node of others.cluster.nodes) {
     const one = filterNodes(others, (each) => each === node);
-    const progress = ({ chunks }: MemberChunkCount): string => `${chunks} chunks of ${id} counted`;
-    for (const { result } of yield* runJob(one, { name: "census", node: id }, progress))
+    for (const { result } of yield* runJob(one, { name: "census", node: id }, countedText(id)))
       if (result instanceof EngineError) failures.push(result);
       else return result;
   }
@@ -42,17 +88,22 @@ export function dataAtRiskText(
   volumes: readonly VolumeAnswer[],
 ): string | null {
   const names = volumes.filter((each) => mayHoldLastCopy(each, id)).map(({ name }) => name);
+  const chunks =
+    census !== null && census.last > 0 ? chunksText(census.last, census.lastBytes) : null;
+  const isCoded = chunks !== null && census !== null && hasShards(census);
   const lost = [
-    ...(census !== null && census.last > 0 ? [chunksText(census.last, census.lastBytes)] : []),
+    ...(chunks === null ? [] : [isCoded ? `a copy or enough shards of ${chunks}` : chunks]),
     ...(names.length > 0 ? [`the flushed writes to ${names.join(", ")}`] : []),
   ];
-  return lost.length === 0 ? null : `no other running member is sure to have ${lost.join(" or ")}`;
+  if (lost.length === 0) return null;
+  const who = isCoded ? "the other running members are not" : "no other running member is";
+  return `${who} sure to have ${lost.join(" or ")}`;
 }
 
 /**
  * Has the other members copy the chunks of a leaving one, for as long as that makes progress.
  * Returns what could not be done, or null. A member that is down adds no copy by staying, so its
- * chunks only need one elsewhere.
+ * chunks only need to be readable elsewhere.
  */
 export function* moveChunks(
   others: NoPromptDeps,
@@ -74,7 +125,9 @@ export function* moveChunks(
       [untilMs, leastCount] = [others.monotonicMs() + others.timeoutMs, short];
     if (others.monotonicMs() >= untilMs) {
       const why = failing.join("; ") || "a member that should have them is down or full";
-      const count = short > 0 ? `${chunksText(short, shortBytes)} would have too few copies` : null;
+      const files = hasShards(census) ? "copies or shards" : "copies";
+      const count =
+        short > 0 ? `${chunksText(short, shortBytes)} would have too few ${files}` : null;
       return `${dataAtRiskText(id, census, []) ?? count ?? "some of its chunks have no intact copy elsewhere"} (${why})`;
     }
     yield* sleep(others, AGAIN_MS, "chunks");

@@ -18,9 +18,10 @@ import {
 import { fetchRoleLayout, plusRoles } from "./log-roles.ts";
 import { fetchMembers, type MapMember, memberNamesText, votersIn } from "./members-now.ts";
 import {
-  chunksText,
+  chunkMoveText,
   countChunksOn,
   dataAtRiskText,
+  lackOfRoomText,
   type MemberChunkCount,
   mirrorTarget,
 } from "./move-data.ts";
@@ -56,6 +57,8 @@ export type RemovalPlan = RemovalRequest & {
   readonly left: readonly VolumeAnswer[];
   /** A description of the data that would be lost with the member, or null. */
   readonly loss: string | null;
+  /** Why what replaces the member's shards will not fit, or null. */
+  readonly lackOfRoom: string | null;
 };
 
 /** Plans a removal from the nodes' `/status` replies. Throws if the member cannot be removed. */
@@ -111,9 +114,14 @@ export function* planRemoval(
   const loss = dataAtRiskText(id, isRead ? null : census, left);
   if (loss !== null && !acceptsLoss)
     throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${loss}`);
+  const lackOfRoom = member === null ? null : yield* lackOfRoomText(others, id, census);
+  if (lackOfRoom !== null && !acceptsLoss)
+    throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${lackOfRoom}`, {
+      hint: "add a disk or a member, or delete objects and run `cairn s3 gc`; with --accept-loss, those chunks survive fewer lost disks, or none",
+    });
   const successors = staying.filter((each) => !before.includes(each));
   const roles = { layout, member, staying, heirs: successors, lowered };
-  const data = { candidates, census, moved, left, loss };
+  const data = { candidates, census, moved, left, loss, lackOfRoom };
   return { ...request, all, others, members, isRunning, ...roles, ...data };
 }
 
@@ -147,9 +155,7 @@ export function removalPlanText(removal: RemovalPlan): string {
     ),
     logText(removal),
     lowered.length > 0 && `This lowers ${lowered.join(" and ")}.`,
-    member !== null &&
-      census.short > 0 &&
-      `First, ${chunksText(census.short, census.shortBytes)} are copied to other members.`,
+    member !== null && chunkMoveText(census),
     moved.length > 0 &&
       `Its mirrors of ${moved.map(({ name }) => name).join(", ")} are moved first.`,
     mirrorImpactText(
@@ -157,7 +163,7 @@ export function removalPlanText(removal: RemovalPlan): string {
       left,
       "move to members without one, or stay stale until there is such a member",
     ).trim(),
-    loss !== null && `WARNING: ${loss}.`,
+    ...[loss, removal.lackOfRoom].map((risk) => risk !== null && `WARNING: ${risk}.`),
   ];
   return sentences.filter(Boolean).join(" ");
 }

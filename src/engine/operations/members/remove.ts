@@ -106,8 +106,13 @@ function* handOver(removal: RemovalPlan): Task {
     if (!acceptsLoss) throw failure;
     refuse(failure.message);
   }
+  const chunks = chunksText(census.short, census.shortBytes);
   if (census.short > 0)
-    terminal.logLine(`copying ${chunksText(census.short, census.shortBytes)} to the other members`);
+    terminal.logLine(
+      census.coded
+        ? `rebuilding ${chunks} on the other members`
+        : `copying ${chunks} to the other members`,
+    );
   refuse(yield* moveChunks(others, removal));
   if (isRunning) yield* insist(moveMirrors(others, id, removal.candidates));
   if (member !== null) {

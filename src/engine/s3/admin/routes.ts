@@ -24,7 +24,7 @@ import type { S3Deps } from "../chunks/deps.ts";
 import { type CollectReport, emptyGcReport } from "../chunks/garbage/collector.ts";
 import type { ExpiryReport } from "../chunks/garbage/expiry.ts";
 import type { S3Node } from "../chunks/node.ts";
-import { emptyCensus, type HolderCensus } from "../chunks/repair/rebalance.ts";
+import { emptyCensus, type HolderCensus } from "../chunks/repair/census.ts";
 import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
 import { type SubscriberLag, subscriberLags } from "../feed/read.ts";
 import type { S3Rows } from "../metadata/rows.ts";

@@ -144,7 +144,7 @@ export class ChunkTable {
   }
 
   /** Adds a chunk to the totals, or takes it out. It counts for the code that protects it best. */
-  private account(chunk: Chunk, sign: 1 | -1): void {
+  account(chunk: Chunk, sign: 1 | -1): void {
     const code = strongestForm(chunk);
     if (code === null && !chunk.isUnconverted) return;
     const { codes, unconverted } = codingTotalsIn(this.rows);

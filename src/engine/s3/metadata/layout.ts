@@ -118,6 +118,10 @@ export const lossesSurvived = (layout: Layout): number => sparesIn(layout, stron
 
 export const isReadable = (layout: Layout): boolean => lossesSurvived(layout) >= 0;
 
+/** Whether some nodes alone can give a chunk. */
+export const isReadableFrom = (layout: Layout, has: (node: NodeId) => boolean): boolean =>
+  isReadable(keptOn(layout, has));
+
 /** Returns a node of each zone without which the chunk cannot be read. A node without a zone is one of its own. */
 export function vitalZones(places: Topology, layout: Layout): NodeId[] {
   const byZone = new Map(nodesOf(layout).map((node) => [zoneOf(places, node), node]));

@@ -47,8 +47,12 @@ export function beginCoding(rows: S3Rows, blockBytes: number): void {
   if (codingIn(rows) !== null) return;
   const isStandardCoded = rows.first(prefixes.bucket) === null;
   rows.put(rowKeys.coding(), codingRow.encode({ blockBytes, isStandardCoded }));
-  const review = { basis: basisOf(layoutRulesIn(rows)), from: null };
-  rows.put(rowKeys.chunkReview(), chunkReviewRow.encode(review));
+  markReviewed(rows, layoutRulesIn(rows));
+}
+
+/** Records that the marks of all chunks are right under these rules. */
+export function markReviewed(rows: S3Rows, rules: LayoutRules): void {
+  rows.put(rowKeys.chunkReview(), chunkReviewRow.encode({ basis: basisOf(rules), from: null }));
 }
 
 /** Begins to give a class to the versions that a bucket has had before `stamp`. */

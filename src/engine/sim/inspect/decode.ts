@@ -74,7 +74,7 @@ export function keyName(db: Db, key: Uint8Array): string {
     ? `${keyOwner(db, key).what} `
     : keyText(key).replace(/(?<=^|\/)0x[\da-f]+$/, "");
   let rest = key.subarray(isOfLog ? ID_BYTES + 1 : head.length);
-  if (head === "table/c/" && rest.length === CHUNK_ID_BYTES)
+  if (["table/c/", "table/U/"].includes(head) && rest.length === CHUNK_ID_BYTES)
     return head + s3.chunkName(rest.toHex());
   const parts: string[] = [];
   for (; rest.length >= ID_BYTES && rest[0] === 0 && rest[1] === 0; rest = rest.subarray(ID_BYTES))
@@ -164,6 +164,10 @@ const ROWS: readonly (readonly [name: RegExp, decode: (row: Row) => unknown])[] 
   [/^table\/g\//, ({ value }) => s3.bootRow.decode(value)],
   [/^table\/q\//, ({ value }) => s3.usageRow.decode(value)],
   [/^table\/G\//, ({ value }) => s3.garbageRow.decode(value)],
+  [/^table\/K\/$/, ({ value }) => s3.codingRow.decode(value)],
+  [/^table\/K\/totals$/, ({ value }) => s3.codingTotalsRow.decode(value)],
+  [/^table\/K\/review$/, ({ value }) => s3.chunkReviewRow.decode(value)],
+  [/^table\/R\//, ({ value }) => s3.classChangeRow.decode(value)],
   [/^copy sizes$/, ({ snap, log }) => mergeRows.copy(snap, log)],
   [/^fence$/, ({ snap, log }) => mergeRows.fence(snap, log)],
   [/^stage$/, ({ snap, log }) => mergeRows.stage(snap, log)],

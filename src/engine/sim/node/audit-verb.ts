@@ -3,8 +3,8 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { auditHash, parseRecord, verifyAuditLeaf } from "../../s3/audit/record.ts";
-import { awaitOutcomes, bucketNamed } from "../s3/area.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
+import { awaitOutcomes, bucketNamed } from "../s3/requests.ts";
 import type { S3Sim } from "../s3/simulation.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 

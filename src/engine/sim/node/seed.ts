@@ -2,7 +2,8 @@
  * One seed run of whole nodes. The parts of the areas `sync`, `volume`, `table` and `promotion` take
  * turns on one cluster, so each meets the faults of the others, and all their checkers run. Paxos
  * trims early: a node that was down copies a store while its volumes, chunks and log go on. Every
- * second seed also has an operator, and in every twelfth the members change.
+ * second seed also has an operator, and in every twelfth the members change. A sixth of the
+ * seeds store objects as shards.
  */
 
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
@@ -16,6 +17,7 @@ import { SimMembership } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { OperatorPart } from "../operations/seed-part.ts";
 import { PaxosCluster } from "../paxos/world.ts";
+import { awaitConversions, withClassChanges } from "../s3/erasure-seed.ts";
 import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -48,6 +50,13 @@ const hasDataDisks = (seed: number): boolean => seed % 4 === 3;
 /** The seeds that change members have an automatic log, no drains, and a node to spare. */
 const changesMembers = (seed: number): boolean => seed % 12 === 9;
 
+/** Four seeds in a row have an operator, a change of members and data disks among them. */
+const hasShards = (seed: number): boolean => seed % 24 >= 20;
+
+/** With shards, the members change from four, five or six nodes, so that every code meets a removal. */
+const changingCountOf = (seed: number): number =>
+  hasShards(seed) ? 4 + (Math.floor(seed / 24) % 3) : 4;
+
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x40de);
   const drawnCount = pickRandom(rng, [3, 3, 3, 4, 5]);
@@ -55,7 +64,7 @@ export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const paxos = new PaxosCluster({
     ...members,
     ...WHOLE_NODE_WIRE,
-    nodeCount: how.nodeCount ?? (changesMembers(seed) ? 4 : drawnCount),
+    nodeCount: how.nodeCount ?? (changesMembers(seed) ? changingCountOf(seed) : drawnCount),
     timing: { ...members.timing, ...FAST_PAXOS },
   });
   drawClockRates(paxos.world, rng);
@@ -68,14 +77,21 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const swarm = new Swarm(seed);
   const store = new SyncPart({ seed, rng, cluster: paxos, isAlone: false });
-  const s3 = new S3Sim({ paxos, settings: randomS3Settings(rng) });
+  const coding = hasShards(seed) ? { isStandardCoded: true } : undefined;
+  const s3 = new S3Sim({ paxos, coding, settings: randomS3Settings(rng) });
   const volumes = new VolumeCluster({
     paxos,
     limits: randomLimits(rng),
     laneCounts: laneCountsForSeed(seed),
   });
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, pickRandom(rng, [1, 8, 40])];
-  const table = s3SeedPart(s3, rng, swarm);
+  const table = hasShards(seed)
+    ? withClassChanges(
+        s3SeedPart(s3, rng, swarm, () => awaitConversions(s3)),
+        s3,
+        rng,
+      )
+    : s3SeedPart(s3, rng, swarm);
   const replicas = { paxos, checkers: store.checkers };
   const shape = {
     ...defaultLogRoles(nodeIds),

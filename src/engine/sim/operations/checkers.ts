@@ -3,11 +3,12 @@
  * and do not use the health model:
  * - O-drain: a drain that passed breaks no quorum.
  * - O-single: no drain passes while another node is drained and has not restarted.
- * - O-healthy: `healthy` means that every copy exists.
+ * - O-healthy: `healthy` means that every copy and shard exists.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import { COPY_COUNT, chunkName } from "../../s3/metadata/schema.ts";
+import { copyCountAmong, isUnderReplicated, keptOn, nodesOf } from "../../s3/metadata/layout.ts";
+import { chunkName } from "../../s3/metadata/schema.ts";
 import { allMaps } from "../../volume/service.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { S3Checkers } from "../s3/checkers.ts";
@@ -88,7 +89,7 @@ export class DrainChecker {
 
 /** Checks that every copy exists if `status` says healthy (O-healthy). Silent corruption does not count. */
 export function checkHealthy(operations: Operations, s3Checkers: S3Checkers): string | null {
-  const { paxos, s3, volumes } = operations.services;
+  const { paxos, volumes } = operations.services;
   if (assessWorld(operations).overview.state !== "healthy") return null;
   paxos.world.trace.mark("operator.healthy");
   const wrong = (what: string): string => `O-healthy the cluster is called healthy, but ${what}`;
@@ -102,11 +103,12 @@ export function checkHealthy(operations: Operations, s3Checkers: S3Checkers): st
     if (mirrors.length < Math.min(plan?.mirrors ?? 0, paxos.nodeIds.length))
       return wrong(`${name} has ${mirrors.length} of its ${plan?.mirrors} mirrors`);
   for (const chunk of s3Checkers.chunks) {
-    const copies = chunk.holders.filter(
-      (id) => s3Checkers.wasHarmed(chunk) || s3.chunksAt(id).isIntact(chunk),
+    const kept = keptOn(
+      chunk,
+      (id) => s3Checkers.wasHarmed(chunk) || s3Checkers.isIntactOn(chunk, id),
     );
-    if (copies.length < Math.min(COPY_COUNT, paxos.nodeIds.length))
-      return wrong(`only [${copies}] have the chunk ${chunkName(chunk.id)}`);
+    if (isUnderReplicated(kept, copyCountAmong(paxos.nodeIds)))
+      return wrong(`only [${nodesOf(kept)}] have the chunk ${chunkName(chunk.id)}`);
   }
   return null;
 }

@@ -11,6 +11,7 @@ import type { CommandDeps } from "../../operations/deps.ts";
 import { cancelRemoval } from "../../operations/members/remove.ts";
 import { callVolumeRoute } from "../../operations/mirrors.ts";
 import { attempt } from "../../operations/tasks.ts";
+import { keptOn, lossesSurvived } from "../../s3/metadata/layout.ts";
 import type { S3Checkers } from "../s3/checkers.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
@@ -90,7 +91,7 @@ function* repeated(deps: CommandDeps, rng: Prng, command: () => Task<unknown>): 
   }
 }
 
-/** Whether the node's disk can be lost without losing data, even if one more copy of a chunk is damaged. */
+/** Whether the node's disk can be lost without losing data, even if one more file of a chunk is damaged. */
 function mayLose({ operations, s3Checkers }: Parts, id: NodeId): boolean {
   const { paxos, volumes, log } = operations.services;
   const areVolumesSafe = volumeMapsOf(operations).every(
@@ -100,6 +101,6 @@ function mayLose({ operations, s3Checkers }: Parts, id: NodeId): boolean {
     areVolumesSafe &&
     log.register()?.primary !== id &&
     paxos.nodeIds.every((each) => paxos.isWhole(each)) &&
-    s3Checkers.chunks.every(({ holders }) => holders.filter((each) => each !== id).length > 1)
+    s3Checkers.chunks.every((chunk) => lossesSurvived(keptOn(chunk, (each) => each !== id)) > 0)
   );
 }

@@ -6,14 +6,17 @@ import { type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import { EngineError } from "../../base/errors.ts";
 import { immediateTask, spawn } from "../../host/task.ts";
 import {
+  acceptedLossText,
   type RecoveryPeers,
   recoveryAffects,
   requireNewestDisk,
 } from "../../operations/recover.ts";
+import { chunkAt } from "../../s3/metadata/chunk-table.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
-import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
+import { chunkName, keyParts, prefixes } from "../../s3/metadata/schema.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import { runCommand } from "../operations/verbs.ts";
+import { layoutText } from "../s3/layout-text.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { applyFlush } from "../world/disk.ts";
@@ -24,6 +27,7 @@ const CHUNKS_SHOWN_MAX = 20;
 function recover(sim: RealSim, words: VerbArgs): string[] {
   const { paxos, log } = sim;
   const rewindsLog = words.option("rewind-log");
+  const acceptsLoss = words.option("accept-loss");
   words.option("yes");
   const id = nodeAmong(paxos.nodeIds, words.text("node"));
   words.done();
@@ -39,6 +43,7 @@ function recover(sim: RealSim, words: VerbArgs): string[] {
   const recovery = planRecovery(survivor, paxos.snapOf(id), log.scenario.timeMs(id), rewindsLog);
   const { plan, logGap, batch, logBatch, version } = recovery;
   spawn(requireNewestDisk(recovery, surroundingsOf(sim, recovery))).result();
+  const loss = acceptedLossText(recovery, acceptsLoss);
   paxos.world.changeDisk(id, (disk) =>
     applyFlush(disk, { change: "commit", db: "log", batch: logBatch }),
   );
@@ -50,6 +55,7 @@ function recover(sim: RealSim, words: VerbArgs): string[] {
   const outcome = rewindsLog ? "goes back to its checkpoint" : "cannot be extended";
   return [
     `${id} is the only member from version ${version} on`,
+    ...(loss === null ? [] : [loss]),
     ...(logGap === null
       ? []
       : [
@@ -100,8 +106,7 @@ function chunkLines({ paxos }: RealSim): string[] {
   const owed = rows.page(prefixes.owed, prefixes.owed, CHUNKS_SHOWN_MAX + 1);
   const lines = owed.slice(0, CHUNKS_SHOWN_MAX).map(({ key }) => {
     const id = keyParts.chunk(key);
-    const holders = rows.get(rowKeys.chunk(id), chunkRow)?.holders ?? [];
-    return `${chunkName(id)}: listed on ${holders.toSorted().join(" ") || "no node"}`;
+    return `${chunkName(id)}: listed ${layoutText(chunkAt(rows, id) ?? { holders: [], shards: [] })}`;
   });
   if (owed.length > CHUNKS_SHOWN_MAX) lines.push("… and more");
   return lines.length === 0 ? ["no chunk has too few copies"] : lines;
@@ -110,7 +115,7 @@ function chunkLines({ paxos }: RealSim): string[] {
 export const realVerbs: readonly Verb<RealSim>[] = [
   {
     name: "node recover",
-    usages: ["NODE [--rewind-log]"],
+    usages: ["NODE [--rewind-log] [--accept-loss]"],
     example: "node recover a",
     summary: "go on from one stopped survivor after most disks are lost, as the command does",
     run: recover,
@@ -127,7 +132,7 @@ export const realVerbs: readonly Verb<RealSim>[] = [
     name: "chunks",
     usages: [""],
     example: "chunks",
-    summary: "show the chunks that have too few copies, and their holders",
+    summary: "show the chunks that have too few copies or shards, and their holders",
     isReading: true,
     run: chunkLines,
   },

@@ -4,6 +4,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import { chunkAt } from "../../s3/metadata/chunk-table.ts";
+import { isReadable } from "../../s3/metadata/layout.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import {
@@ -17,6 +18,7 @@ import {
 import type { PaxosCluster } from "../paxos/world.ts";
 import { outcomeText } from "../s3/replies.ts";
 import { PROBE_BUCKET, type S3Sim } from "../s3/simulation.ts";
+import { foundLayout } from "../s3/stored.ts";
 import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 import { authoritativeStores } from "./kv.ts";
 
@@ -62,18 +64,19 @@ export class S3Probe implements ServiceProbe {
 
   isReadable(checksAll: boolean): boolean {
     const { cluster, world } = this.s3;
-    const serving = cluster.ids.flatMap((id) => {
-      const disks = cluster.nodeAt(id)?.disks.all.map(({ files }) => files);
-      return disks === undefined || world.node(id).paused
-        ? []
-        : { disks, stored: cluster.chunksAt(id) };
-    });
+    const serving = new Map(
+      cluster.ids.flatMap((id) => {
+        const disks = cluster.nodeAt(id)?.disks.all.map(({ files }) => files);
+        return disks === undefined || world.node(id).paused ? [] : [[id, disks] as const];
+      }),
+    );
+    const servedOf = (chunk: Chunk) =>
+      foundLayout(chunk, [...serving.keys()], cluster.settings.blockBytes, (node, file) =>
+        cluster.chunksAt(node).hasUsable(file, serving.get(node)),
+      );
     return this.chunks()
       .take(checksAll ? Number.POSITIVE_INFINITY : SAMPLED_CHUNKS)
-      .every(
-        (chunk) =>
-          serving.some(({ stored, disks }) => stored.hasUsable(chunk, disks)) || this.isLost(chunk),
-      );
+      .every((chunk) => isReadable(servedOf(chunk)) || this.isLost(chunk));
   }
 
   check(): ProbeFindings {
@@ -81,9 +84,11 @@ export class S3Probe implements ServiceProbe {
     const stores = this.stores();
     const lostObjects = acknowledged.filter((key) => !stores.some((rows) => this.has(rows, key)));
     const lostChunks = [...this.chunks().filter((chunk) => this.isLost(chunk))];
+    const isAnyCoded = lostChunks.some(({ shards }) => shards.length > 0);
+    const why = isAnyCoded ? "the disks have no copy and too few shards" : "no disk has a copy";
     const losses = [
       { noun: "acknowledged object", count: lostObjects.length, why: "no node has them intact" },
-      { noun: "chunk", count: lostChunks.length, why: "no disk has a copy" },
+      { noun: "chunk", count: lostChunks.length, why },
     ];
     return {
       losses: losses.map((loss) => ({ service, ...loss })),
@@ -99,18 +104,11 @@ export class S3Probe implements ServiceProbe {
     const bucket = rows.get(rowKeys.bucket(PROBE_BUCKET), bucketRow);
     const id = bucket && findVersion(rows, bucket, key, null)?.version.chunk;
     const chunk = id ? chunkAt(rows, id) : null;
-    if (chunk === null) return false;
-    return this.s3.cluster.ids.some((node) => this.s3.cluster.chunksAt(node).isIntact(chunk));
+    return chunk !== null && isReadable(this.s3.cluster.intactLayout(chunk));
   }
 
-  /** Whether a chunk has no copy, listed in its row or not. For a disk that the image lacks, the row is trusted. */
   private isLost(chunk: Chunk): boolean {
-    const { cluster } = this.s3;
-    return !cluster.ids.some((node) =>
-      this.paxos.hasUnseenDisk(node)
-        ? chunk.holders.includes(node)
-        : cluster.chunksAt(node).hasUsable(chunk),
-    );
+    return !isReadable(this.s3.cluster.usableLayout(chunk));
   }
 
   private *chunks(): Generator<Chunk, undefined> {

@@ -4,34 +4,27 @@
  */
 
 import { utf8 } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
 import { isBucketName } from "../../s3/api/request.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
-import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
-import { findVersion } from "../../s3/metadata/objects.ts";
-import {
-  type ChunkId,
-  chunkName,
-  INLINE_BYTES_MAX,
-  OBJECT_KEY_BYTES_MAX,
-  prefixes,
-} from "../../s3/metadata/schema.ts";
+import { codingIn } from "../../s3/metadata/chunk-table.ts";
+import { nodesOf } from "../../s3/metadata/layout.ts";
+import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX, prefixes } from "../../s3/metadata/schema.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../scenario/area.ts";
-import { probeLine } from "../scenario/grammar.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
 import { s3Subject } from "../whatif/s3-subject.ts";
-import { withFoldedTrace } from "../world/fold.ts";
-import { delayText } from "../world/trace.ts";
 import type { S3Clients } from "./clients.ts";
-import { BUCKET, bucketOf } from "./cluster.ts";
+import type { S3ClusterOptions } from "./cluster.ts";
 import { runErasureSeed } from "./erasure-seed.ts";
+import { chunkLines, classIn, codingLines, damageFile, erasureVerbs } from "./erasure-verbs.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
+import { layoutText } from "./layout-text.ts";
 import { failureCodeOf, outcomeText, type SimS3Request } from "./replies.ts";
+import { awaitOutcomes, bucketNamed, request, requestLine, withTrace } from "./requests.ts";
 import { runS3Seed } from "./seed.ts";
 import { S3Sim, type SentPut } from "./simulation.ts";
 
@@ -39,12 +32,13 @@ export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_024 * 1_024;
 const LOAD_COUNT_MAX = 1_000;
 
-function makeWorld(words: VerbArgs): S3Sim {
+function makeWorld(words: VerbArgs, coding?: S3ClusterOptions["coding"]): S3Sim {
   const nodeCount = words.count("nodes", 3, MEMBERS_COUNT_MAX);
   if (nodeCount === 0) throw words.refuse(`nodes is 0, expected 1 to ${MEMBERS_COUNT_MAX}`);
   const sim = new S3Sim({
     seed: words.count("seed", 1),
     nodeCount,
+    coding,
     settings: {
       blockBytes: BLOCK_BYTES,
       inlineBytes: words.size("inline", 0, INLINE_BYTES_MAX),
@@ -72,61 +66,6 @@ function status({ cluster }: S3Sim): string[] {
   );
   const leader = cluster.leader();
   return [`${leader === null ? "no leader" : `leader ${leader}`}; ${groups.join("; ")}`];
-}
-
-const lineOf = (request: SimS3Request): string =>
-  `${request.text}: ${outcomeText(request) ?? "waiting"}`;
-
-/** Runs `act` and puts its trace before its output: every line with `trace on`, otherwise only S3's marks. */
-function withTrace(sim: S3Sim, act: () => readonly string[]): string[] {
-  return withFoldedTrace(sim.world.trace, (line) => / \[table\.[a-z-]+\]$/.test(line), act);
-}
-
-/** Waits for the requests and returns their outcomes. With `isStarted`, a later verb prints them instead. */
-export function awaitOutcomes(
-  sim: S3Sim,
-  requests: readonly SimS3Request[],
-  isStarted: boolean,
-): string[] {
-  const { trace } = sim.world;
-  const startMs = sim.world.nowMs;
-  // Requests that are awaited together end together, so only a single one is timed.
-  const took = (): string => (requests.length > 1 ? "" : delayText(sim.world.nowMs - startMs));
-  const ended = (each: SimS3Request): string =>
-    `${trace.report(failureCodeOf(each), lineOf(each))}${took()}`;
-  if (!isStarted) sim.wait(requests);
-  return requests.map((each) => {
-    if (!isStarted || outcomeText(each) !== null) return ended(each);
-    trace.started.push(() => (outcomeText(each) === null ? null : ended(each)));
-    return lineOf(each);
-  });
-}
-
-/** Reads `via=` and `start`, then sends the request. `via=*` is a node that serves. */
-export function request(
-  sim: S3Sim,
-  words: VerbArgs,
-  send: (via: NodeId) => SimS3Request,
-): string[] {
-  const { cluster } = sim;
-  const inTurn = [...cluster.ids.slice(1), ...cluster.ids];
-  const named = words.key("via");
-  const chosen = named === "*" ? inTurn.find((id) => cluster.isGateOpen(id)) : named;
-  const via = nodeAmong(cluster.ids, chosen ?? inTurn[0] ?? "");
-  const isStarted = words.endsWithStart();
-  return withTrace(sim, () => awaitOutcomes(sim, [send(via)], isStarted));
-}
-
-/** The bucket that the user named. By default it is `docs`, or else the first. Throws NOT_FOUND. */
-export function bucketNamed(sim: S3Sim, named: string | null): string {
-  const buckets = sim.buckets();
-  const bucket = named ?? (buckets.includes(BUCKET) ? BUCKET : (buckets[0] ?? BUCKET));
-  // If no node can list the buckets, the request is sent and fails as it would for any bucket.
-  if (buckets.includes(bucket) || sim.cluster.rowsAt(sim.cluster.newest()) === null) return bucket;
-  throw new EngineError(
-    "NOT_FOUND",
-    `no bucket ${bucket}: ${buckets.length === 0 ? "`s3 bucket create` makes one" : `there are ${buckets.join(", ")}`}`,
-  );
 }
 
 const clientsIn = (sim: S3Sim, words: VerbArgs): S3Clients =>
@@ -173,38 +112,6 @@ function leftOutLines({ cluster, world }: S3Sim): string[] {
 }
 
 const namesNode = (words: VerbArgs): boolean => (words.peek("node") ?? "start") !== "start";
-
-function firstChunkOf({ cluster }: S3Sim, bucket: string, key: string): ChunkId {
-  const rows = cluster.rowsAt(cluster.newest());
-  const version = rows && findVersion(rows, bucketOf(rows, bucket), key, null)?.version;
-  const id = version ? (version.chunk ?? readManifestParts(rows, version)?.at(0)?.chunk) : null;
-  if (id === null || id === undefined) throw new EngineError("NOT_FOUND", `${key} has no chunk`);
-  return id;
-}
-
-function chunkLines(sim: S3Sim): string[] {
-  const { cluster, checkers } = sim;
-  const stored = cluster.ids.map((node) => ({
-    node,
-    chunks: new Set(cluster.chunksAt(node).ids()),
-  }));
-  const ids = new Set([
-    ...checkers.chunks.map(({ id }) => id),
-    ...stored.flatMap(({ chunks }) => [...chunks]),
-  ]);
-  const lines = [...ids].sort().map((id) => {
-    const chunk = checkers.chunks.find((each) => each.id === id);
-    const disks = stored
-      .filter(({ chunks }) => chunks.has(id))
-      .map(({ node }) =>
-        chunk && !cluster.chunksAt(node).isIntact(chunk) ? `${node} (damaged)` : node,
-      );
-    const row = chunk === undefined ? "no row" : `listed on ${chunk.holders.toSorted().join(" ")}`;
-    const line = `${chunkName(id)}: ${row}; on disk at ${disks.join(" ") || "no node"}`;
-    return sim.isProbeChunk(id) ? probeLine(line) : line;
-  });
-  return lines.length === 0 ? ["no chunks"] : lines;
-}
 
 function upload(sim: S3Sim, words: VerbArgs): string[] {
   const clients = clientsIn(sim, words);
@@ -254,14 +161,18 @@ function traffic({ cluster, clients }: S3Sim): string[] {
 
 /** Says which way the data of the last `put` went, which is the point of tabled's design. */
 export function dataPathNotes({ lastPut, cluster }: S3Sim, sinceMs: number): string[] {
-  const { holders = [], atMs = 0 } = lastPut?.commit ?? {};
   const leader = cluster.leader();
-  if (lastPut === null || holders.length === 0 || atMs < sinceMs) return [];
-  const sent = `${lastPut.gateway} sent the data straight to the chunk stores ${holders.toSorted().join(" ")}`;
-  if (leader === null || leader === lastPut.gateway) return [sent];
+  if (lastPut?.commit == null || lastPut.commit.atMs < sinceMs) return [];
+  const { gateway, commit } = lastPut;
+  const nodes = nodesOf(commit);
+  if (nodes.length === 0) return [];
+  const isCoded = commit.shards.length > 0;
+  const where = isCoded ? `stores, ${layoutText(commit)}` : `stores ${nodes.toSorted().join(" ")}`;
+  const sent = `${gateway} sent the data straight to the chunk ${where}`;
+  if (leader === null || leader === gateway) return [sent];
   return [
-    holders.includes(leader)
-      ? `${sent}; ${leader} keeps a copy like any store, and as the leader got only the metadata`
+    nodes.includes(leader)
+      ? `${sent}; ${leader} keeps a ${isCoded ? "shard" : "copy"} like any store, and as the leader got only the metadata`
       : `${sent}; the leader ${leader} got only the metadata`,
   ];
 }
@@ -269,7 +180,9 @@ export function dataPathNotes({ lastPut, cluster }: S3Sim, sinceMs: number): str
 export const s3Verbs: readonly Verb<S3Sim>[] = [
   {
     name: "put",
-    usages: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [bucket=docs]"],
+    usages: [
+      "KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [class=standard|reduced] [bucket=docs]",
+    ],
     example: "put x 2500 via=b",
     summary:
       "PUT an object in blocks of 1,000 bytes; cut= hangs up after so many bytes, which leaves garbage if they were all; start does not wait",
@@ -278,15 +191,17 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const size = sizeIn(words);
       const isOnce = words.flag("if-none-match");
       const cut = words.has("cut") ? words.size("cut", 0, size) : null;
+      const storageClass = classIn(words);
       const clients = clientsIn(sim, words);
       return request(sim, words, (via) => {
         const sent: SentPut = { bucket: clients.bucket, key, gateway: via, commit: null };
         sim.lastPut = sent;
         return clients.put(via, key, size, {
+          ...storageClass,
           cut,
           isOnce,
-          onCommit: ({ chunk }) => {
-            sent.commit = { holders: chunk?.holders ?? [], atMs: sim.world.nowMs };
+          onCommit: ({ chunk, shards }) => {
+            sent.commit = { holders: chunk?.holders ?? [], shards, atMs: sim.world.nowMs };
           },
         });
       });
@@ -377,7 +292,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     name: "s3 status",
     usages: [""],
     example: "s3 status",
-    summary: "show the leader, each node's gateway, and the chunks that lack copies",
+    summary:
+      "show the leader, each node's gateway, the chunks that lack copies or shards, and the codes",
     isReading: true,
     run(sim) {
       const rows = sim.cluster.rowsAt(sim.cluster.newest());
@@ -385,7 +301,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const owed = pluralized([...rows.scan(prefixes.owed)].length, "chunk");
       return [
         ...status(sim),
-        `${pluralized(sim.buckets().length, "bucket")}; ${owed} with too few copies`,
+        `${pluralized(sim.buckets().length, "bucket")}; ${owed} with too few ${codingIn(rows) === null ? "copies" : "copies or shards"}`,
+        ...codingLines(rows),
       ];
     },
   },
@@ -418,7 +335,9 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     summary: "show the outcome of the last request, or of the last few",
     isReading: true,
     run: ({ clients }, words) => {
-      const lines = clients.requests.slice(-Number(words.next(/^[1-9]\d{0,3}$/) ?? 1)).map(lineOf);
+      const lines = clients.requests
+        .slice(-Number(words.next(/^[1-9]\d{0,3}$/) ?? 1))
+        .map(requestLine);
       return lines.length === 0 ? ["no requests yet"] : lines;
     },
   },
@@ -426,7 +345,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     name: "chunks",
     usages: [""],
     example: "chunks",
-    summary: "show each chunk's listed holders, and the disks that really have it",
+    summary:
+      "show each chunk's listed copies and shards, and the disks that really have them; shards are in order, with - for a gap",
     isReading: true,
     run: chunkLines,
   },
@@ -483,19 +403,14 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     name: "damage",
     usages: ["KEY NODE [block=0] [bucket=docs]", "KEY NODE lose [bucket=docs]"],
     example: "damage x b block=1",
-    summary: "flip a bit in a node's copy of an object's first chunk, or remove the copy",
+    summary: "flip a bit in a node's copy or shard of an object's first chunk, or remove that file",
     run(sim, words) {
       const key = keyIn(words);
       const node = nodeAmong(sim.cluster.ids, words.text("node"));
       const index = words.flag("lose") ? null : words.count("block", 0);
       const { bucket } = clientsIn(sim, words);
       words.done();
-      const id = firstChunkOf(sim, bucket, key);
-      if (!sim.checkers.damageCopy(node, id, index))
-        throw new EngineError("NOT_FOUND", `${node} has no such block of ${chunkName(id)}`);
-      return [
-        `${node}: ${chunkName(id)} ${index === null ? "is gone" : `has a flipped bit in block ${index}`}`,
-      ];
+      return [damageFile(sim, { bucket, key }, node, index)];
     },
   },
   {
@@ -511,6 +426,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       return [`${node}: ${isFull ? "no room" : "room"} for chunks`];
     },
   },
+  ...erasureVerbs,
 ];
 
 const leads: Condition<S3Sim> = {
@@ -555,7 +471,7 @@ export const s3AreaSpec: Parameters<typeof defineArea<S3Sim>>[0] = {
     `[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0] ${ZONES_USAGE}`,
   ],
   service: "s3",
-  makeWorld,
+  makeWorld: (words) => makeWorld(words),
   verbs: [...s3Verbs, lsVerb],
   conditions: s3Conditions,
   status,
@@ -586,13 +502,14 @@ export const s3AreaSpec: Parameters<typeof defineArea<S3Sim>>[0] = {
 
 export const s3Area: Area = defineArea(s3AreaSpec);
 
-export const erasureArea: Area = {
-  ...s3Area,
+export const erasureArea: Area = defineArea({
+  ...s3AreaSpec,
   name: "erasure",
-  summary: "the same service; its seeds store objects as shards, and convert them",
-  example: "world erasure nodes=3",
+  summary: "the same service with erasure coding on: shards, classes and conversions",
+  example: "world erasure nodes=6",
+  makeWorld: (words) => makeWorld(words, { isStandardCoded: true }),
   runSeed: runErasureSeed,
-};
+});
 
 export const expiryArea: Area = {
   ...s3Area,

@@ -158,9 +158,7 @@ export class S3Checkers {
       const wanted = rows && wantedForm(layoutRulesIn(rows), chunk);
       if (formsOf(chunk).some((form) => form !== wanted))
         return `S-clean ${chunkName(chunk.id)} has ${formsOf(chunk).map(codeName)}, and should have ${codeName(wanted)}`;
-      const intact = nodesOf(chunk).filter((node) =>
-        filesOn(chunk, node).every((id) => this.isIntact(chunk, id, node)),
-      );
+      const intact = nodesOf(chunk).filter((node) => this.isIntactOn(chunk, node));
       const wantedCount = wanted === null ? Math.min(COPY_COUNT, ids.length) : shardCountOf(wanted);
       if (intact.length !== wantedCount)
         return `S-clean ${chunkName(chunk.id)} is intact on ${intact} only`;
@@ -175,8 +173,13 @@ export class S3Checkers {
     return null;
   }
 
+  /** Whether a node has all the files of a chunk for which it is listed. */
+  isIntactOn(chunk: Chunk, node: NodeId): boolean {
+    return filesOn(chunk, node).every((id) => this.isIntact(chunk, id, node));
+  }
+
   wasHarmed({ id }: Pick<Chunk, "id">): boolean {
-    const files = possibleFilesOf(id);
+    const files = possibleFilesOf(chunkOfFile(id));
     return this.cluster.ids.some((node) =>
       files.some((file) => this.harmed.has(`${node}/${file}`)),
     );

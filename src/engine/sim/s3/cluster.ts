@@ -10,10 +10,12 @@ import { entryCountOf } from "../../log/format/entry.ts";
 import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { decodeDated } from "../../s3/metadata/dated.ts";
 import { CODING_FORMAT, FLOOR_S3_FORMAT, FORMAT_KEY } from "../../s3/metadata/format.ts";
+import { isFileListed, type Layout } from "../../s3/metadata/layout.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import {
   type Bucket,
   bucketRow,
+  type Chunk,
   type Coding,
   chunkName,
   codingRow,
@@ -29,7 +31,7 @@ import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { type AuditHooks, type NodeRequest, SimS3Host, type SimS3Job } from "./node.ts";
-import { StoredChunks } from "./stored.ts";
+import { foundLayout, StoredChunks } from "./stored.ts";
 
 export const BUCKET = "docs";
 const READY_MS = 20_000;
@@ -105,6 +107,22 @@ export class S3Cluster {
     if (runFor(world, READY_MS, () => ids.every(isKnown)) !== "met")
       throw new EngineError("FAILED", "the simulated cluster did not start");
     runFor(world, QUIET_MS);
+  }
+
+  /** The files of a chunk that are intact on some disk. */
+  intactLayout(chunk: Chunk): Layout {
+    return foundLayout(chunk, this.ids, this.settings.blockBytes, (node, file) =>
+      this.chunksAt(node).isIntact(file),
+    );
+  }
+
+  /** The files of a chunk that exist and are not known to be damaged. For a disk that the world lacks, the row is trusted. */
+  usableLayout(chunk: Chunk): Layout {
+    return foundLayout(chunk, this.ids, this.settings.blockBytes, (node, file) =>
+      this.paxos.hasUnseenDisk(node)
+        ? isFileListed(chunk, file.id, node)
+        : this.chunksAt(node).hasUsable(file),
+    );
   }
 
   /** Starts the audit relay on the running nodes, and on each node that starts later. */

@@ -28,10 +28,15 @@ export function runErasureSeed(seed: number, how: SeedOptions = {}): SeedReport 
   const begin = (): SeedPart => {
     const part = s3SeedPart(sim, rng, new Swarm(seed), () => awaitConversions(sim));
     if (nextChance(rng, 0.4)) assignZones(sim, pickRandom(rng, ZONINGS));
-    sim.wait([sim.clients.setClass(sim.cluster.newest(), nextChance(rng, 0.7))]);
-    return { ...part, act: () => (nextChance(rng, 0.25) ? act(sim, rng) : part.act()) };
+    return withClassChanges(part, sim, rng);
   };
   return runSeed(sim.world, how, { seed, rng, events: EVENTS_MAX, driftMax: 50, begin });
+}
+
+/** Gives the bucket a class, and adds changes of classes and large objects to the actions of S3. */
+export function withClassChanges(part: SeedPart, sim: S3Sim, rng: Prng): SeedPart {
+  sim.wait([sim.clients.setClass(sim.cluster.newest(), nextChance(rng, 0.7))]);
+  return { ...part, act: () => (nextChance(rng, 0.25) ? act(sim, rng) : part.act()) };
 }
 
 function assignZones({ cluster, checkers, world }: S3Sim, zones: string): void {
@@ -63,7 +68,7 @@ function act(sim: S3Sim, rng: Prng): void {
     );
 }
 
-function awaitConversions({ cluster, world }: S3Sim): string | null {
+export function awaitConversions({ cluster, world }: S3Sim): string | null {
   const isDone = (): boolean => {
     const rows = cluster.rowsAt(cluster.newest());
     return rows !== null && codingTotalsIn(rows).unconverted.count === 0 && !isReviewDue(rows);

@@ -7,8 +7,9 @@ import { subscriberLags } from "../../s3/feed/read.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, defineArea, type Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";
-import { BLOCK_BYTES, request, s3AreaSpec } from "./area.ts";
+import { BLOCK_BYTES, s3AreaSpec } from "./area.ts";
 import { runFeedSeed } from "./feed-seed.ts";
+import { request } from "./requests.ts";
 import { arrivalText, FeedSim, WEBHOOK_NAMES } from "./subscribers.ts";
 
 const SHOWN_COUNT_MAX = 12;

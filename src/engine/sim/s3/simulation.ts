@@ -8,6 +8,7 @@ import { readUsage, type UsagePage } from "../../s3/admin/usage.ts";
 import { emptyGcReport } from "../../s3/chunks/garbage/collector.ts";
 import { newRepairReport } from "../../s3/chunks/repair/repair.ts";
 import { CODING_FORMAT } from "../../s3/metadata/format.ts";
+import type { Layout } from "../../s3/metadata/layout.ts";
 import type { ChunkId } from "../../s3/metadata/schema.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
@@ -28,7 +29,7 @@ export type SentPut = {
   readonly key: string;
   readonly gateway: NodeId;
   /** What its gateway tried to commit, and when, or null before that. */
-  commit: { readonly holders: readonly string[]; readonly atMs: number } | null;
+  commit: (Layout & { readonly atMs: number }) | null;
 };
 
 export class S3Sim {

@@ -8,6 +8,7 @@ import {
   CHECKSUM_BYTES,
   type ChunkRef,
   fileBytesOf,
+  fileOf,
   isValidBlock,
 } from "../../s3/chunks/blocks.ts";
 import {
@@ -16,7 +17,9 @@ import {
   DRAFTS_FOLDER,
   SEALED_FOLDER,
 } from "../../s3/chunks/storage/chunks.ts";
-import type { ChunkId } from "../../s3/metadata/schema.ts";
+import { placesOfCode, shardIdOf, shardPlaceOf } from "../../s3/metadata/codes.ts";
+import { formsOf, type Layout } from "../../s3/metadata/layout.ts";
+import type { Chunk, ChunkId } from "../../s3/metadata/schema.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { SimFiles } from "../host/files.ts";
 import type { HostWorld } from "../host/world.ts";
@@ -27,6 +30,38 @@ type Disks = HostWorld<NodeRequest, Answer>;
 
 export const sealedChunksIn = (files: SimFiles): ChunkId[] =>
   files.list(SEALED_FOLDER).flatMap((shard) => files.list(`${SEALED_FOLDER}/${shard}`));
+
+/** Returns the layout that these files of one chunk form. */
+export const layoutOfFiles = (
+  files: readonly { readonly node: NodeId; readonly id: ChunkId }[],
+): Layout => ({
+  holders: files.flatMap(({ node, id }) => (shardPlaceOf(id) === null ? node : [])),
+  shards: files.flatMap(({ node, id }) => {
+    const place = shardPlaceOf(id);
+    return place === null ? [] : { ...place, node };
+  }),
+});
+
+/**
+ * Returns the files of a chunk that pass a test on some of these nodes, whether or not its row lists them
+ * there. A shard that several nodes have counts once.
+ */
+export function foundLayout(
+  chunk: Chunk,
+  nodes: readonly NodeId[],
+  blockBytes: number,
+  has: (node: NodeId, file: ChunkRef) => boolean,
+): Layout {
+  const shardIds = formsOf(chunk).flatMap((form) =>
+    form === null ? [] : placesOfCode(form).map((place) => shardIdOf(chunk.id, place)),
+  );
+  const found = [chunk.id, ...shardIds].flatMap((id) => {
+    const file = fileOf(chunk, id, blockBytes);
+    const having = nodes.filter((node) => has(node, file));
+    return having.slice(0, id === chunk.id ? undefined : 1).map((node) => ({ node, id }));
+  });
+  return layoutOfFiles(found);
+}
 
 export class StoredChunks {
   readonly disks: readonly [SimFiles, ...SimFiles[]];

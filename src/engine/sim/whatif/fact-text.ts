@@ -45,6 +45,7 @@ const TEXTS: { readonly [Kind in FactKind]: (value: FactValues[Kind]) => string 
   write: (fate) => `% ${FATE_TEXTS[fate]}`,
   garbage: (ids) => `% is|are garbage on ${ids}`,
   copies: (count) => `% has|have ${count === 1 ? "1 copy" : `${count} copies`}`,
+  shards: (left) => `% has|have ${left}`,
 };
 
 type Told = Omit<Change, "without">;

@@ -48,6 +48,8 @@ export type FactValues = {
   garbage: string;
   /** A chunk with too few copies. The value counts them. */
   copies: number;
+  /** A coded chunk with too few shards. The value says how many of which code are left. */
+  shards: string;
 };
 
 export type FactKind = keyof FactValues;
@@ -101,5 +103,5 @@ export function changesFrom(baseline: readonly Fact[], facts: readonly Fact[]): 
 export function isTrouble({ kind, value }: Fact): boolean {
   if (kind === "write") return value !== "stored" && value !== "deleted";
   if (kind === "node") return value !== "up";
-  return kind === "garbage" || kind === "copies" || value === "behind";
+  return ["garbage", "copies", "shards"].includes(kind) || value === "behind";
 }

@@ -1,19 +1,20 @@
 /**
- * S3 as a subject of `whatif`: the objects that clients wrote, garbage, and chunks that lack copies.
+ * S3 as a subject of `whatif`: the objects that clients wrote, garbage, and chunks that lack copies or shards.
  */
 
 import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
 import { chunkAt } from "../../s3/metadata/chunk-table.ts";
+import { chunkOfFile, codeName, shardCountOf } from "../../s3/metadata/codes.ts";
+import {
+  copyCountAmong,
+  isReadable,
+  isUnderReplicated,
+  nodesOfForm,
+  strongestForm,
+} from "../../s3/metadata/layout.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
-import {
-  bucketRow,
-  type Chunk,
-  COPY_COUNT,
-  chunkName,
-  rowKeys,
-  versionOf,
-} from "../../s3/metadata/schema.ts";
+import { bucketRow, type Chunk, chunkName, rowKeys, versionOf } from "../../s3/metadata/schema.ts";
 import { authoritativeStores } from "../rehearse/kv.ts";
 import { S3Probe } from "../rehearse/s3.ts";
 import { liveChunks } from "../s3/checkers.ts";
@@ -32,13 +33,23 @@ import type { Subject } from "./subject.ts";
 
 const fact = factsOf("s3");
 
-/** The number of usable copies of a chunk. For a disk that the world lacks, the chunk's row is trusted. */
-const copyCount = ({ cluster }: S3Sim, chunk: Chunk): number =>
-  cluster.ids.filter((id) =>
-    cluster.paxos.hasUnseenDisk(id)
-      ? chunk.holders.includes(id)
-      : cluster.chunksAt(id).hasUsable(chunk),
-  ).length;
+/** Says what is left of a chunk that has no complete form. */
+function shortageFacts({ cluster }: S3Sim, chunk: Chunk): Fact[] {
+  const usable = cluster.usableLayout(chunk);
+  if (!isUnderReplicated(usable, copyCountAmong(cluster.ids))) return [];
+  const subject = `chunk ${chunkName(chunk.id)}`;
+  const form = strongestForm(usable);
+  const { length } = nodesOfForm(usable, form);
+  return [
+    form === null
+      ? fact("copies", subject, length)
+      : fact(
+          "shards",
+          subject,
+          `${length} of the ${shardCountOf(form)} shards of ${codeName(form)}`,
+        ),
+  ];
+}
 
 /** The current version of an object, or null if there is none, or no disk has some of its data intact. */
 function heldObject({ cluster }: S3Sim, rows: S3Rows, name: string, key: string): HeldKey | null {
@@ -47,9 +58,7 @@ function heldObject({ cluster }: S3Sim, rows: S3Rows, name: string, key: string)
   if (!version || version.isMarker) return null;
   const isWhole = [...(readManifestParts(rows, version) ?? [version])].every(({ chunk: id }) => {
     const chunk = id === null ? null : chunkAt(rows, id);
-    return (
-      id === null || cluster.ids.some((node) => chunk && cluster.chunksAt(node).isIntact(chunk))
-    );
+    return id === null || (chunk !== null && isReadable(cluster.intactLayout(chunk)));
   });
   return isWhole ? { content: version.etag, version: versionOf(version.stamp) } : null;
 }
@@ -77,16 +86,19 @@ function chunkFacts(s3: S3Sim, rows: S3Rows): Fact[] {
     cluster
       .chunksAt(node)
       .ids()
+      .map(chunkOfFile)
       .flatMap((id) => (named.has(id) || s3.isProbeChunk(id) ? [] : { id, node })),
   );
   const garbage = [...Map.groupBy(strays, ({ id }) => id)].map(([id, copies]) =>
-    fact("garbage", `chunk ${chunkName(id)}`, copies.map(({ node }) => node).join(" ")),
+    fact(
+      "garbage",
+      `chunk ${chunkName(id)}`,
+      [...new Set(copies.map(({ node }) => node))].join(" "),
+    ),
   );
-  const short = live.flatMap((chunk) => {
-    const count = s3.isProbeChunk(chunk.id) ? COPY_COUNT : copyCount(s3, chunk);
-    const isShort = count < Math.min(COPY_COUNT, cluster.ids.length);
-    return isShort ? fact("copies", `chunk ${chunkName(chunk.id)}`, count) : [];
-  });
+  const short = live.flatMap((chunk) =>
+    s3.isProbeChunk(chunk.id) ? [] : shortageFacts(s3, chunk),
+  );
   return [...garbage, ...short];
 }
 

@@ -5,7 +5,6 @@
  * old one.
  */
 import { EngineError } from "../../../base/errors.ts";
-import type { NodeId } from "../../../base/ids.ts";
 import { hasZones, topologyOf, zoneCount } from "../../../base/zones.ts";
 import { sleep } from "../../../host/host.ts";
 import { SavedCursor } from "../../../host/saved-cursor.ts";
@@ -14,14 +13,7 @@ import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
 import { isS3Used, lastS3Version } from "../../metadata/format.ts";
-import {
-  copyCountAmong,
-  isReadable,
-  isUnderReplicated,
-  keptOn,
-  nodesOf,
-  vitalZones,
-} from "../../metadata/layout.ts";
+import { keptOn, vitalZones } from "../../metadata/layout.ts";
 import {
   type Chunk,
   type ChunkId,
@@ -213,56 +205,4 @@ function* surveyZones({ deps, placement }: Pick<Parts, "deps" | "placement">): T
     }
   });
   return survey;
-}
-
-/** Counts of the chunks that one node holds, which show whether the node can be removed. */
-export type HolderCensus = {
-  chunks: number;
-  bytes: number;
-  /** The chunks that would have too few copies or shards without the node, and their size. */
-  short: number;
-  shortBytes: number;
-  /** The chunks that the other members that answer cannot give, and their size. */
-  last: number;
-  lastBytes: number;
-};
-
-export const emptyCensus = (): HolderCensus => ({
-  chunks: 0,
-  bytes: 0,
-  short: 0,
-  shortBytes: 0,
-  last: 0,
-  lastBytes: 0,
-});
-
-export function* countNodeChunks(
-  { deps, placement }: Pick<Parts, "deps" | "placement">,
-  node: NodeId,
-  census: HolderCensus,
-): Task<void> {
-  const others = deps.members().filter((each) => each !== node);
-  const staying = placement.staying().filter((each) => each !== node);
-  const wanted = copyCountAmong(staying);
-  yield* scanPages(deps, prefixes.chunk, function* (page) {
-    for (const chunk of page.map(decodeChunkRow)) {
-      const { size } = chunk;
-      if (!nodesOf(chunk).includes(node)) continue;
-      census.chunks++;
-      census.bytes += size;
-      if (
-        isUnderReplicated(
-          keptOn(chunk, (each) => staying.includes(each)),
-          wanted,
-        )
-      ) {
-        census.short++;
-        census.shortBytes += size;
-      }
-      if (!isReadable(keptOn(chunk, (each) => others.includes(each) && !placement.isDown(each)))) {
-        census.last++;
-        census.lastBytes += size;
-      }
-    }
-  });
 }
