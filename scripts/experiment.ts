@@ -242,6 +242,11 @@ const experiments: readonly Experiment[] = [
     run: ([seeds]) => runSeeds("attach", seeds ?? "1000"),
   },
   {
+    name: "assign-seeds",
+    description: "1000 seeds of machines that take a claimed volume (or: assign-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("assign", seeds ?? "1000"),
+  },
+  {
     name: "node-seeds",
     description: "1000 seeds of whole nodes with every service (or: node-seeds N|A..B)",
     run: ([seeds]) => runSeeds("node", seeds ?? "1000"),

@@ -1,6 +1,7 @@
 /** Every deliberate bug. */
 
 import type { Mutant } from "./mutant.ts";
+import { assignmentMutants } from "./table/assignments.ts";
 import { attachMutants } from "./table/attach.ts";
 import { auditMutants } from "./table/audit.ts";
 import { authorityMutants } from "./table/authority.ts";
@@ -63,6 +64,7 @@ export const mutants: readonly Mutant[] = [
   ...syncMutants,
   ...s3Mutants,
   ...attachMutants,
+  ...assignmentMutants,
   ...holderMutants,
   ...auditMutants,
   ...lockMutants,

@@ -22,6 +22,7 @@ const SIMULATOR_FOLDERS: Readonly<Record<string, readonly string[]>> = {
   volume: ["volume"],
   snapshot: ["volume"],
   attach: ["volume"],
+  assign: ["assignment", "volume"],
   node: ["node", "operations"],
   intake: ["node", "log"],
   audit: ["node", "s3"],

@@ -430,7 +430,8 @@ async function restoreOne(ctx: Restoring, { kind, name }: Part): Promise<void> {
     );
   await restoreVolumeLive(
     backup.blobs,
-    { ...volume, name: into.name },
+    // A copy under another name is not the volume that the claim refers to.
+    { ...volume, name: into.name, claim: into.name === name ? volume.claim : undefined },
     { ...into, reuseName: ctx.options["reuse-name"] },
   );
   await ctx.answer(done, text);

@@ -6,6 +6,7 @@ import { escapeLine, shellQuote } from "../../engine/base/text.ts";
 import { catchEngineError } from "../../engine/calls/admin-client.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { LOCATE_MS, resolveCluster } from "../../engine/client/cluster.ts";
+import { claimText } from "./view.ts";
 
 type Exclusive = VolumeAnswer["exclusive"];
 
@@ -30,8 +31,9 @@ function adviceFor(name: string, exclusive: Exclusive): string {
 export async function readOnlyAdvice(given: string | undefined, name: string): Promise<string> {
   try {
     const cluster = await resolveCluster(given);
-    const { exclusive } = await requestCluster(cluster, "GET /volumes/:name", LOCATE_MS, { name });
-    return adviceFor(name, exclusive);
+    const status = await requestCluster(cluster, "GET /volumes/:name", LOCATE_MS, { name });
+    if (status.needsAssignment !== true) return adviceFor(name, status.exclusive);
+    return `it is ${claimText(status)}. To write by hand, run \`cairn volume assign ${name} NAME\`, and attach with --identity NAME`;
   } catch (error) {
     catchEngineError(error);
     return adviceFor(name, null);

@@ -11,7 +11,7 @@ import { WINDOW_MODE_WARNING } from "../../engine/health/findings.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
 import { command } from "../cli/spec.ts";
 import { openVolumeClient, volumeNameArg } from "./arguments.ts";
-import { exclusiveText } from "./view.ts";
+import { writerText } from "./view.ts";
 
 export const answerModeOption = {
   name: "answer",
@@ -90,19 +90,26 @@ export const volumeSet = command({
       description:
         "let this address open the volume too, and write once the holder has left; none undoes that",
     },
+    {
+      name: "no-claim",
+      type: "flag",
+      description:
+        "end the claim of a volume that is not assigned, so that ordinary clients can write",
+    },
   ],
-  errors: [...EDIT_ERRORS, "BAD_OPTION", "VOLUME_CONFLICT"],
+  errors: [...EDIT_ERRORS, "BAD_OPTION", "VOLUME_ASSIGNED", "VOLUME_CONFLICT"],
   examples: ["cairn volume set vol0 --answer durable", "cairn volume set vol0 --mirrors 3"],
   async run(ctx) {
     const { answer, mirrors, admit, "write-quorum": writeQuorum } = ctx.options;
     const successor = ctx.options["hand-to"]?.replace(/^none$/, "");
     const exclusive = chosenExclusive(ctx.options);
-    if ((mirrors ?? answer ?? admit ?? successor ?? writeQuorum ?? exclusive) === undefined)
+    const claim = ctx.options["no-claim"] ? null : undefined;
+    const settings = { mirrors, answer, admit, heir: successor, writeQuorum, exclusive, claim };
+    if (Object.values(settings).every((each) => each === undefined))
       throw new EngineError(
         "USAGE",
-        "volume set: give --mirrors, --answer, --write-quorum, --exclusive, --shared, --admit or --hand-to",
+        "volume set: give --mirrors, --answer, --write-quorum, --exclusive, --shared, --admit, --hand-to or --no-claim",
       );
-    const settings = { mirrors, answer, admit, heir: successor, writeQuorum, exclusive };
     const client = await openVolumeClient(ctx);
     const status = await client.request("POST /volumes/:name/set", {
       name: ctx.args.name,
@@ -112,7 +119,7 @@ export const volumeSet = command({
       ctx.logLine(
         `${successor} is no IP address, so it can only match a client on the loopback of that node`,
       );
-    const access = status.exclusive == null ? "shared" : exclusiveText(status.exclusive);
+    const access = writerText(status) ?? "shared";
     await ctx.answer(
       status,
       `${status.name}: answer mode ${status.answer}, write quorum ${status.writeQuorum}; ${access}`,
@@ -134,7 +141,12 @@ export const volumeDetach = command({
   async run(ctx) {
     const { name } = ctx.args;
     const client = await openVolumeClient(ctx);
-    const { exclusive } = await client.status(name);
+    const status = await client.status(name);
+    const { exclusive } = status;
+    if (status.needsAssignment === true)
+      throw new EngineError("VOLUME_CONFLICT", `${name}: ${writerText(status)}`, {
+        hint: `its assignment says who writes; change that with \`cairn volume assign ${name}\``,
+      });
     if (exclusive == null)
       throw new EngineError(
         "VOLUME_CONFLICT",

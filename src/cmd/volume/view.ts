@@ -3,7 +3,7 @@
  */
 
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
-import { sizeText } from "../../engine/base/text.ts";
+import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { mirrorShortage } from "../../engine/health/volumes.ts";
 import type { ProgressDisplay } from "../../engine/operations/waiting.ts";
 import { LiveBlock } from "../cli/live-block.ts";
@@ -15,8 +15,19 @@ export const sizeOrDash = (bytes: number | null): string =>
   bytes === null ? "-" : sizeText(bytes);
 
 export function volumeListText(volumes: readonly VolumeAnswer[]): string {
+  const hasClaims = volumes.some(({ needsAssignment }) => needsAssignment);
   const rows = volumes.map(
-    ({ name, sizeBytes, allocatedBytes, owner, state, mirrors, isUnfinished }) => [
+    ({
+      name,
+      sizeBytes,
+      allocatedBytes,
+      owner,
+      state,
+      mirrors,
+      isUnfinished,
+      claim,
+      assignment,
+    }) => [
       name,
       sizeText(sizeBytes),
       sizeOrDash(allocatedBytes),
@@ -25,12 +36,33 @@ export function volumeListText(volumes: readonly VolumeAnswer[]): string {
       mirrors
         .map((mirror) => (mirror.state === "clean" ? mirror.id : `${mirror.id}(${mirror.state})`))
         .join(" "),
+      ...(hasClaims ? [claim ?? "-", assignment?.machine ?? "-"].map(escapeLine) : []),
     ],
   );
-  return formatTable([["NAME", "SIZE", "USED", "STATE", "OWNER", "MIRRORS"], ...rows]);
+  const head = ["NAME", "SIZE", "USED", "STATE", "OWNER", "MIRRORS"];
+  return formatTable([[...head, ...(hasClaims ? ["CLAIM", "MACHINE"] : [])], ...rows]);
 }
 
-export const exclusiveText = ({
+/** Says what a volume is claimed for, and who may write to it. */
+export function claimText({ needsAssignment, claim, assignment, isNew }: VolumeAnswer): string {
+  if (needsAssignment !== true) return "it has no claim";
+  const parts = [
+    ...(claim == null ? [] : [`claimed by ${claim}`]),
+    assignment == null
+      ? "not assigned, so nobody can write"
+      : `assigned to ${assignment.attachment} on ${assignment.machine}`,
+    ...(isNew === true ? ["not formatted yet"] : []),
+  ];
+  return escapeLine(parts.join("; "));
+}
+
+/** Says who may write to a volume, or returns null if every client may. */
+export function writerText(status: VolumeAnswer): string | null {
+  if (status.needsAssignment === true) return claimText(status);
+  return status.exclusive == null ? null : exclusiveText(status.exclusive);
+}
+
+const exclusiveText = ({
   holder,
   detached,
   heir: successor,
@@ -49,6 +81,7 @@ export function volumeStatusText(status: VolumeAnswer): string {
     mirror.reason ?? "",
   ]);
   const shortage = mirrorShortage(status);
+  const writer = writerText(status);
   return [
     `${name}: ${state}${reason === null ? "" : `: ${reason}`}`,
     `size ${sizeText(status.sizeBytes)}, ${sizeOrDash(status.allocatedBytes)} used; owner ${status.owner}, epoch ${status.epoch}; write quorum ${status.writeQuorum}, answer mode ${status.answer}`,
@@ -56,7 +89,7 @@ export function volumeStatusText(status: VolumeAnswer): string {
     ...(status.isUnfinished ? ["its restore has not finished, so it is not served"] : []),
     ...(status.origin == null ? [] : [`a clone of ${status.origin}`]),
     ...(status.snapshotCount ? [`snapshots: ${status.snapshotCount}`] : []),
-    ...(status.exclusive == null ? [] : [exclusiveText(status.exclusive)]),
+    ...(writer === null ? [] : [writer]),
     formatTable([["MIRROR", "STATE", "PREFIX", "DIRTY", "PENDING", "READS", "REASON"], ...mirrors]),
     `window: ${window.count} transactions, ${sizeText(window.bytes)} of ${sizeText(window.bytesMax)}; ${sizeText(window.notDurableBytes)} not durable yet`,
     `this epoch: ${counters.transactions} transactions, ${counters.resent} resent, ${counters.repaired} blocks repaired, ${sizeText(counters.resyncBytes)} resynced`,

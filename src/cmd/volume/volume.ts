@@ -19,6 +19,7 @@ import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { raceAbort } from "../cli/until-aborted.ts";
 import { inWholeBlocks, openVolumeClient, volumeNameArg } from "./arguments.ts";
+import { checkExpected, expectedOption, volumeAssign } from "./assign.ts";
 import { volumeAttach } from "./attach.ts";
 import { volumeFlatten } from "./flatten.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
@@ -27,7 +28,7 @@ import { volumeResync } from "./resync.ts";
 import { volumeDetach, volumeSet } from "./settings.ts";
 import { deleteSnapshot, snapshotCommands } from "./snapshots.ts";
 import { volumeDiff, volumeVerify } from "./verify.ts";
-import { sizeOrDash, volumeListText, volumeStatusText } from "./view.ts";
+import { claimText, sizeOrDash, volumeListText, volumeStatusText } from "./view.ts";
 
 const FOLLOW_MS = 200;
 
@@ -42,8 +43,12 @@ function summaryOf({
   owner,
   writeQuorum,
   state,
+  needsAssignment,
+  claim,
+  assignment,
 }: VolumeAnswer): object {
-  return { name, sizeBytes, allocatedBytes, epoch, owner, writeQuorum, state };
+  const claimed = needsAssignment === true ? { claim, assignment } : {};
+  return { name, sizeBytes, allocatedBytes, epoch, owner, writeQuorum, state, ...claimed };
 }
 
 const create = command({
@@ -185,10 +190,12 @@ const remove = command({
   args: [{ name: "name", description: "the volume, or VOLUME:SNAPSHOT" }],
   options: [
     { name: "snapshots", type: "flag", description: "delete the volume's snapshots with it" },
+    expectedOption,
   ],
   errors: [
     "NOT_FOUND",
     "NEEDS_ANSWER",
+    "VOLUME_ASSIGNED",
     "VOLUME_CONFLICT",
     "VOLUME_SUSPENDED",
     "PAXOS_NO_QUORUM",
@@ -201,6 +208,8 @@ const remove = command({
     const client = await openVolumeClient(ctx);
     const found =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
+    const { expected } = ctx.options;
+    checkExpected(found, expected);
     if (found.snapshotCount && !ctx.options.snapshots)
       throw new EngineError(
         "VOLUME_CONFLICT",
@@ -209,10 +218,11 @@ const remove = command({
     const plan = [
       `Delete ${name} (${sizeText(found.sizeBytes)}, ${sizeOrDash(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
       ...(found.snapshotCount ? [`Its snapshots (${found.snapshotCount}) are deleted too.`] : []),
+      ...(found.needsAssignment === true ? [`It is ${claimText(found)}.`] : []),
       ...found.clients.map(({ id }) => `The client ${id} is connected, and will get errors.`),
     ];
     if (!(await ctx.confirm(plan.join("\n")))) return;
-    const query = { snapshots: ctx.options.snapshots ? "true" : undefined };
+    const query = { snapshots: ctx.options.snapshots ? "true" : undefined, expected };
     const done = await client.request("DELETE /volumes/:name", { name, query });
     await ctx.answer(done, `deleted ${name}`);
     if (done.retired.includes(name))
@@ -304,6 +314,7 @@ export const volumeCommands: readonly CommandSpec[] = [
   volumeFlatten,
   volumeAttach,
   volumeDetach,
+  volumeAssign,
   ...volumeMirrorCommands,
   volumeResync,
   volumeVerify,

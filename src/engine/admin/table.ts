@@ -288,6 +288,8 @@ export const ROUTES = {
       exclusive: someFlag,
       admit: someText,
       heir: someText,
+      claim: newVolume.claim,
+      claimOrigin: newVolume.claimOrigin,
     },
     answer: volumeSchema,
   },

@@ -156,10 +156,12 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
     "POST /volumes/:name/resync": (call) =>
       ofOwner<VolumeStatus>(call, { kind: "resync", mirror: call.body.mirror ?? null }),
     "POST /volumes/:name/set": (call) => {
-      const { answer, writeQuorum, mirrors, exclusive, admit, heir } = call.body;
+      const { answer, writeQuorum, mirrors, exclusive, admit, heir, claim, claimOrigin } =
+        call.body;
       if (utf8(heir ?? "").length > NEXT_HOLDER_BYTES)
         throw new EngineError("BAD_OPTION", `a host has at most ${NEXT_HOLDER_BYTES} bytes`);
-      return edit(call, { kind: "set", answer, writeQuorum, mirrors, exclusive, admit, heir });
+      const settings = { answer, writeQuorum, mirrors, exclusive, admit, heir };
+      return edit(call, { kind: "set", ...settings, claim, claimOrigin });
     },
     "POST /volumes/:name/assign": (call) => {
       const { expected, attachment, machine } = call.body;

@@ -91,7 +91,7 @@ async function saveVolume(
   map: VolumeMap,
   first: Taken,
 ): Promise<SavedVolume | null> {
-  const { name, sizeBytes, writeQuorum, answer } = map;
+  const { name, sizeBytes, writeQuorum, answer, claim } = map;
   const settings = {
     name,
     sizeBytes,
@@ -100,6 +100,7 @@ async function saveVolume(
     writeQuorum,
     answer,
     exclusive: map.exclusive !== undefined,
+    claim: claim && { name: claim.name, origin: claim.origin, wasNew: claim.isNew },
   };
   const before = options.previous.find((each) => each.name === name);
   for (let taken = first, attempt = 1; taken !== "deleted"; attempt++) {

@@ -24,6 +24,7 @@ import { putAccepted, readAccepted } from "../paxos/records.ts";
 import { changedKeysOf } from "../paxos/services/services.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { batchHash } from "../store/versions.ts";
+import { mapRow } from "../volume/stored-map.ts";
 import { maskingRewriter, rehashedRegister } from "./log-rows.ts";
 import { keepUnmasked, MASKED_VALUE_BYTES, type Mask, type RowMaskRule } from "./mask.ts";
 import { maskedS3Row } from "./mask-s3.ts";
@@ -43,7 +44,7 @@ const PLAIN_KEYS = {
       "(cluster|log|table|volume)/hist/.{8}",
       "cluster/(map|finalized|reserved|authority|(keys|address|invited|boot)/.+)",
       "log/kind",
-      "volume/(map|deleted|retired)/.*",
+      "volume/(deleted|retired)/.*",
       "kv/gone/.{8}",
     ].join("|")})$`,
     "s",
@@ -92,8 +93,28 @@ function ruleFor(mask: Mask, db: StoreDb, key: Uint8Array, has: Has): RowMaskRul
   if (VERSION_KEY.test(chars)) return { key, value: (value) => maskedBatch(mask, value) };
   if (chars.startsWith("log/register/"))
     return { key, value: (value) => rehashedRegister(key, value, maskingRewriter(mask)) };
+  if (chars.startsWith("volume/map/"))
+    return { key, value: (value) => maskedVolumeMap(mask, value) };
   if (chars.startsWith("table/")) return maskedS3Row(mask, key);
   return maskedKvRow(mask, key, /^kv\/(\w+\/|state$)/.exec(chars)?.[0] ?? "", has);
+}
+
+/** Masks the names in a volume's claim. The rest of its map is kept. */
+function maskedVolumeMap(mask: Mask, value: Uint8Array): Uint8Array {
+  const { map } = mapRow.decode(value);
+  if (map.claim === undefined) return value;
+  const { name, origin, assignment, former } = map.claim;
+  const claim = {
+    ...map.claim,
+    name: name && mask.text(name),
+    origin: origin && mask.text(origin),
+    assignment: assignment && {
+      attachment: mask.text(assignment.attachment),
+      machine: mask.text(assignment.machine),
+    },
+    former: former.map((digest) => mask.text(digest)),
+  };
+  return mapRow.encode({ map: { ...map, claim } });
 }
 
 /** Rewrites the row of an accepted Paxos proposal, passing its batch through `change`. */

@@ -3,6 +3,7 @@
  * shows them. Adding one takes one import and one line here.
  */
 
+import { assignArea } from "./assignment/area.ts";
 import { foundingArea } from "./founding/area.ts";
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
 import { auditArea, intakeArea, nodeArea, slowArea } from "./node/area.ts";
@@ -22,6 +23,7 @@ export const areas: readonly Area[] = [
   volumeArea,
   snapshotArea,
   attachArea,
+  assignArea,
   nodeArea,
   auditArea,
   expiryArea,

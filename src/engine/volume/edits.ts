@@ -10,6 +10,7 @@ import {
   type VolumeMap,
 } from "../wire/volume-messages.ts";
 import { holdingAttachment, nextHolderOf, pruneBindings, withNextHolder } from "./access.ts";
+import { withClaim } from "./assignment/rules.ts";
 import { treeOf, updateTree } from "./layers/tree.ts";
 import {
   checkAnswerMode,
@@ -33,6 +34,9 @@ export type MapSettings = {
   readonly admit?: string | undefined;
   /** The host that may take over an exclusive volume from its holder, or "" for none. */
   readonly heir?: string | undefined;
+  /** The name of the volume's claim, or null to end it. */
+  readonly claim?: string | null | undefined;
+  readonly claimOrigin?: string | null | undefined;
 };
 
 export type MapEdit =
@@ -55,7 +59,7 @@ export function applyMapEdit(map: VolumeMap, edit: MapEdit): VolumeMap {
   checkUnclaimed(map, edit);
   if (edit.kind === "set") {
     const planned = withQuorum(withWanted(map, edit.mirrors), edit.writeQuorum);
-    return handedTo(withSettings(planned, edit), edit.heir);
+    return withClaim(handedTo(withSettings(planned, edit), edit.heir), edit);
   }
   if (edit.kind === "plan") return map.plan === undefined ? withPlan(map, edit.mirrors) : map;
   if (edit.kind === "detach") return withoutHost(map, edit.host);

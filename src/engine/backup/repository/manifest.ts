@@ -7,6 +7,13 @@ import type { BlobList } from "./lists.ts";
 /** The folder of the manifests. */
 export const MANIFESTS_DIR = "backups/";
 
+export type SavedClaim = {
+  readonly name: string | null;
+  readonly origin: string | null;
+  /** Whether the volume was new some time before its data was saved. */
+  readonly wasNew: boolean;
+};
+
 export type SavedVolume = {
   readonly name: string;
   readonly sizeBytes: number;
@@ -16,6 +23,8 @@ export type SavedVolume = {
   readonly writeQuorum: number;
   readonly answer: string;
   readonly exclusive: boolean;
+  /** The volume's claim, if it had one. Its assignment is never saved. */
+  readonly claim?: SavedClaim | undefined;
   /** Identifies the saved snapshot, from which the next backup requests changes. Null for an unused volume. */
   readonly mark: string | null;
   /** The whole volume, and then the changes that each later backup found. */

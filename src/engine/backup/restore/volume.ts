@@ -59,6 +59,7 @@ export async function restoreVolume(
     await create(client, saved, into);
   await fill(blobs, saved, into, step);
   await restoreSettings(client, saved);
+  await restoreClaim(client, saved);
 }
 
 /**
@@ -134,6 +135,18 @@ export async function restoreVolumeLive(
         body: { restore },
       }),
   });
+  await restoreClaim(client, saved);
+}
+
+/** Whether a volume comes back as new. It may have been formatted and used before its data was saved. */
+export const isRestoredAsNew = ({ claim, layers }: SavedVolume): boolean =>
+  claim?.wasNew === true && layers.every(({ bytes }) => bytes === 0);
+
+/** Gives a volume its claim back. That comes last, since the restore cannot write to a claimed volume. */
+async function restoreClaim(client: VolumeClient, { name, claim }: SavedVolume): Promise<void> {
+  if (claim === undefined) return;
+  const body = { claim: claim.name ?? undefined, claimOrigin: claim.origin };
+  await client.request("POST /volumes/:name/set", { name, body });
 }
 
 const wantedMirrorsOf = ({ mirrors, wantedMirrors = DEFAULT_MIRRORS }: SavedVolume): number =>
@@ -154,6 +167,7 @@ async function create(client: VolumeClient, saved: SavedVolume, into: Into): Pro
   const { name, sizeBytes, answer } = saved;
   const { members } = await client.request("GET /status", {});
   const mirrors = Math.min(wantedMirrorsOf(saved), members.length);
+  const isNew = isRestoredAsNew(saved) || undefined;
   const isDefault = saved.writeQuorum === defaultQuorum(saved.mirrors);
   const writeQuorum = isDefault ? defaultQuorum(mirrors) : Math.min(saved.writeQuorum, mirrors);
   await client.request("POST /volumes", {
@@ -163,7 +177,8 @@ async function create(client: VolumeClient, saved: SavedVolume, into: Into): Pro
       mirrors,
       writeQuorum,
       answer,
-      exclusive: false,
+      exclusive: isNew === true,
+      isNew,
       reuseName: into.reuseName,
       restore: into.restore,
     },

@@ -7,7 +7,7 @@ import { cleanNodes, wasActivated } from "../../volume/map.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
 import { SECTOR_BYTES } from "../host/files.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
-import { AttachedClient } from "../volume/attached.ts";
+import { AttachedClient, clientIdFor } from "../volume/attached.ts";
 import { ClientHistory } from "../volume/client-history.ts";
 import { BLOCK_SECTORS, type Io, type IoRequest, sectorsOf } from "../volume/connection.ts";
 import { type Sectors, sectorValuesIn } from "../volume/history.ts";
@@ -51,7 +51,8 @@ export class VolumeProbe implements ServiceProbe {
   write(via: NodeId): PollWrite {
     if (!this.scenario.cluster.isUp(via)) return () => "failed";
     const number = this.writeCount++;
-    const block = this.nextBlock();
+    // Nobody can write to a claimed volume without an assignment, so the probe only flushes it.
+    const block = this.map.claim?.assignment === null ? null : this.nextBlock();
     const sectors = sectorsOf({ first: block ?? 0, count: 1 });
     const value = FIRST_VALUE + number;
     const write = { kind: "write", content: DATA, sectors, value, isFua: true } as const;
@@ -190,7 +191,7 @@ export class VolumeProbe implements ServiceProbe {
     this.close();
     const map = scenario.mapOf(this.volume);
     this.connection = new AttachedClient({
-      id: "workload",
+      id: clientIdFor(map, map.claim?.assignment?.attachment ?? "workload"),
       // An exclusive volume takes writes only from the host that holds it.
       host: map.exclusive?.holder || undefined,
       cluster: scenario.cluster,

@@ -394,7 +394,7 @@ const volume: readonly CommandMapping[] = [
   {
     name: "volume delete",
     ...named,
-    options: passed("--snapshots"),
+    options: { ...passed("--snapshots"), "--expected CLIENT": "expected=$" },
     applies: ([name = ""]) => !name.includes(":"),
   },
   {
@@ -422,9 +422,16 @@ const volume: readonly CommandMapping[] = [
       "--shared": "shared",
       "--admit HOST": "admit=$",
       "--hand-to HOST": "hand-to=$",
+      "--no-claim": "no-claim",
     },
   },
   { name: "volume detach", ...named },
+  {
+    name: "volume assign",
+    example: "v 1",
+    args: "VOLUME CLIENT",
+    options: { "--expected CLIENT": "expected=$", "--machine NAME": "machine=$" },
+  },
   {
     name: "volume snapshot create",
     verb: "snapshot take",

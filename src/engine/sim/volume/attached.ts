@@ -4,10 +4,19 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
+import { holdingAttachment } from "../../volume/access.ts";
+import { digestOfIdentity } from "../../volume/assignment/rules.ts";
 import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
 import type { VolumeGateway } from "../../volume/attach/gateway.ts";
 import type { IoDone } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
+import {
+  type Attachment,
+  attachmentTag,
+  ID_DIGITS,
+  PROCESS_DIGITS,
+  withIdentityDigest,
+} from "../../volume/owner/clients/generations.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { NodeWait } from "../world/requests.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";
@@ -31,6 +40,24 @@ export type AttachedOptions = {
 const CONFIRM_MS = 2;
 const NOTICE_MS = 500;
 const JOIN_POLL_MAX_MS = 100;
+
+/** Builds the ID of a connection from `volume attach --identity`, or from its process `running`. */
+export function connectionIdOf(identity: string, generation: number, running?: Attachment): string {
+  const digest = digestOfIdentity(identity);
+  const attachment = running ?? { id: digest.slice(0, ID_DIGITS), run: "0".repeat(PROCESS_DIGITS) };
+  return identity + withIdentityDigest(attachmentTag(attachment, generation), digest);
+}
+
+/** Builds the ID of a client that stands for the attachment with this name, if the volume is claimed. */
+export function clientIdFor({ claim, exclusive }: VolumeMap, name: string): string {
+  if (claim === undefined) return name;
+  const isAssigned = claim.assignment?.attachment === name;
+  return connectionIdOf(
+    name,
+    1,
+    isAssigned ? exclusive && holdingAttachment(exclusive) : undefined,
+  );
+}
 
 export class AttachedClient implements GatewayClient {
   readonly id: string;

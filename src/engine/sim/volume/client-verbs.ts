@@ -5,6 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
+import { changeAssignment } from "../../volume/assignment/operator.ts";
 import { checkMirrorMove, type MapEdit } from "../../volume/edits.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -118,7 +119,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "volume set",
     usages: [
-      "VOLUME [mirrors=3] [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST] [hand-to=HOST] [start]",
+      "VOLUME [mirrors=3] [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST] [hand-to=HOST] [no-claim] [start]",
     ],
     example: "volume set v answer=applied",
     summary: "change the number of mirrors, the answer mode or the write quorum, or who may write",
@@ -139,6 +140,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
         exclusive,
         admit,
         heir: successor,
+        claim: words.flag("no-claim") ? null : undefined,
       });
     },
   },
@@ -155,6 +157,27 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
         return [`no host writes to ${volume.map.name}`];
       }
       return edit(scenario, words, volume, { kind: "detach", host: host ?? "" });
+    },
+  },
+  {
+    name: "volume assign",
+    usages: ["VOLUME CLIENT|none [expected=CLIENT] [machine=NAME] [start]"],
+    example: "volume assign v 1",
+    summary: "let only this client write, or nobody; expected names the one that loses the volume",
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
+      const { name } = volume.map;
+      const client = words.text("client");
+      const machine = words.key("machine") ?? `host-${client}`;
+      const to =
+        client === "none" ? { attachment: null, machine: null } : { attachment: client, machine };
+      const command = { kind: "assign", expected: words.key("expected"), ...to } as const;
+      return scenario.operate(
+        words.endsWithStart(),
+        `volume assign ${name} ${client}`,
+        (node) => changeAssignment(node, name, command, SETTLE_MS),
+        () => scenario.volumeLines(volume),
+      );
     },
   },
   {

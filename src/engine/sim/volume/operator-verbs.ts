@@ -152,15 +152,16 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume delete",
-    usages: ["VOLUME [--snapshots] [start]"],
+    usages: ["VOLUME [--snapshots] [expected=CLIENT] [start]"],
     example: "volume delete v --snapshots",
     summary: "delete a volume and all its data",
     run({ scenario }, words) {
       const withSnapshots = words.option("snapshots");
+      const expected = words.key("expected");
       const { map } = scenario.volume(words.text("volume"));
       function* remove(node: VolumeNode): Task {
         try {
-          yield* deleteVolume(node, map.name, SETTLE_MS, withSnapshots);
+          yield* deleteVolume(node, map.name, SETTLE_MS, withSnapshots, expected);
         } catch (error) {
           // An earlier request has deleted the volume, and its answer was lost.
           if (error instanceof EngineError && error.code === "NOT_FOUND") scenario.forget(map);

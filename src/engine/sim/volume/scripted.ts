@@ -7,6 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
+import { assignmentText } from "../../volume/assignment/rules.ts";
 import type { VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
@@ -19,7 +20,7 @@ import { withFoldedTrace } from "../world/fold.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { withMark } from "../world/trace.ts";
-import { AttachedClient } from "./attached.ts";
+import { AttachedClient, clientIdFor } from "./attached.ts";
 import { checkOwners } from "./checkers.ts";
 import { ClientHistory } from "./client-history.ts";
 import { VolumeCluster, type VolumeClusterOptions } from "./cluster.ts";
@@ -268,6 +269,7 @@ export class ScriptedVolumes {
     return [
       `${name}: ${state}, epoch ${epoch}, owner ${owner}, write quorum ${writeQuorum}, answer ${answer}, ${window.count} in the window`,
       ...(reason === null ? [] : [`  ${reason}`]),
+      ...(newest.state.map.claim === undefined ? [] : [`  ${assignmentText(newest.state.map)}`]),
       ...mirrors.map(mirrorLine),
     ];
   }
@@ -293,7 +295,15 @@ export class ScriptedVolumes {
       via ?? (this.isUnused(volume) ? cluster.awakeNode() : this.ownerOf(volume).state.host.self);
     if (!cluster.isUp(node)) throw new EngineError("UNAVAILABLE", `${node} is down`);
     const keepsAnswered = (): boolean => this.mapOf(volume).answer === "durable";
-    const client = new AttachedClient({ id, cluster, history, map, node, keepsAnswered });
+    const client = new AttachedClient({
+      id: clientIdFor(this.mapOf(volume), id),
+      host: `host-${id}`,
+      cluster,
+      history,
+      map,
+      node,
+      keepsAnswered,
+    });
     volume.clients.set(id, client);
     return client;
   }

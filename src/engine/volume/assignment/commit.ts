@@ -6,7 +6,7 @@ import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { flushAll, type OwnerParts, suspendedError } from "../layers/changing.ts";
 import { awaitIdleMap, swapMap } from "../owner/swap.ts";
-import { type AssignRequest, asFormatted, assignmentText, withAssignment } from "./rules.ts";
+import { type AssignRequest, asFormatted, assignmentState, withAssignment } from "./rules.ts";
 
 export type AssignmentCommand =
   | ({ readonly kind: "assign" } & AssignRequest)
@@ -28,12 +28,12 @@ export function* commitAssignment(owner: OwnerParts, command: AssignmentCommand)
   if (!(yield* swapMap(state, { ...next, flushed: state.stampOf(state.flushed) })))
     throw suspendedError("its owner has changed");
   if (next !== before) {
-    const detail = isReassigned ? assignmentText(next) : `${next.name} is no longer new`;
+    const detail = isReassigned ? assignmentState(next) : "is no longer new";
     state.host.mark("volume.assigned", { volume: next.name, detail });
   }
   owner.changed();
   // The next attachment must not read a write that a failover could still take back.
-  if (command.kind === "assign") yield* flushAll(owner);
+  yield* flushAll(owner);
 }
 
 function changed({ state }: OwnerParts, command: AssignmentCommand): VolumeMap {

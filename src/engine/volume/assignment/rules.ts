@@ -12,7 +12,7 @@ import {
   FORMER_MAX,
   type VolumeMap,
 } from "../../wire/volume-messages.ts";
-import { readySnapshots, storableTree } from "../layers/tree.ts";
+import { readySnapshots, storableTree, treeOf, updateTree } from "../layers/tree.ts";
 import { IDENTITY_DIGITS, identityDigestOf } from "../owner/clients/generations.ts";
 import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
 
@@ -114,12 +114,14 @@ export const claimStatus = ({ claim }: VolumeMap): ClaimStatus => ({
   claimOrigin: claim?.origin ?? null,
 });
 
-/** Says to whom a volume is assigned, for an error. */
-export function assignmentText({ name, claim }: VolumeMap): string {
-  if (claim?.assignment == null) return `${name} has no assignment`;
+/** Says to whom a volume is assigned, in words that follow its name. */
+export function assignmentState({ claim }: VolumeMap): string {
+  if (claim?.assignment == null) return "has no assignment";
   const { attachment, machine } = claim.assignment;
-  return `${name} is assigned to ${JSON.stringify(attachment)} on ${machine}`;
+  return `is assigned to ${JSON.stringify(attachment)} on ${machine}`;
 }
+
+export const assignmentText = (map: VolumeMap): string => `${map.name} ${assignmentState(map)}`;
 
 const attachmentIn = ({ claim }: VolumeMap): string | null => claim?.assignment?.attachment ?? null;
 
@@ -136,7 +138,7 @@ export function checkAssignRequest({ expected, attachment, machine }: AssignRequ
     throw new EngineError("BAD_OPTION", 'give both "attachment" and "machine", or neither');
 }
 
-/** Throws VOLUME_CONFLICT unless a volume's first assignment would take it from no ordinary client. */
+/** Throws VOLUME_CONFLICT if the volume is shared, or an ordinary client holds it. */
 function checkUnused({ name, exclusive }: VolumeMap): void {
   if (exclusive === undefined)
     throw new EngineError(
@@ -150,6 +152,45 @@ function checkUnused({ name, exclusive }: VolumeMap): void {
     );
 }
 
+/** Raises the serial of the volume's tree. The mirrors store it, and so can expose an outdated map. */
+const recordedOnMirrors = (map: VolumeMap): Pick<VolumeMap, "tree"> => ({
+  tree: updateTree(treeOf(map), {}),
+});
+
+/**
+ * Returns the claim of a map that is older than its mirrors, as after `node recover`. The volume may
+ * have been formatted or given to another machine since, so it is neither new nor assigned.
+ */
+export function distrustedClaim({ claim, epoch }: VolumeMap): ClaimState | undefined {
+  if (claim === undefined) return undefined;
+  const fence = { epoch, seq: 0 };
+  return { ...claim, isNew: false, assignment: null, former: formerAfter(claim), fence };
+}
+
+/** The digests of the former attachments, once the present one has lost the volume too. */
+function formerAfter({ former, assignment }: ClaimState): readonly string[] {
+  if (assignment === null) return former;
+  return [...former, digestOfIdentity(assignment.attachment)].slice(-FORMER_MAX);
+}
+
+/**
+ * Returns the map with a claim of this name, or for null without any, so that ordinary clients write
+ * again. Throws BAD_OPTION, VOLUME_ASSIGNED, VOLUME_CONFLICT.
+ */
+export function withClaim(map: VolumeMap, { claim: name, claimOrigin }: ClaimDraft): VolumeMap {
+  if (name === undefined && claimOrigin === undefined) return map;
+  if (name === null) {
+    if (attachmentIn(map) !== null) throw new EngineError("VOLUME_ASSIGNED", assignmentText(map));
+    return { ...map, claim: undefined };
+  }
+  const { claim = UNASSIGNED } = map;
+  checkText("claim", name ?? null);
+  checkText("claimOrigin", claimOrigin ?? null);
+  if (map.claim === undefined) checkUnused(map);
+  const origin = claimOrigin === undefined ? claim.origin : claimOrigin;
+  return { ...map, claim: { ...claim, name: name ?? claim.name, origin } };
+}
+
 /**
  * Returns the map with another assignment, or the same map if it has that one already. `newest` is the
  * volume's newest transaction. Throws VOLUME_ASSIGNED, VOLUME_CONFLICT.
@@ -161,7 +202,7 @@ export function withAssignment(map: VolumeMap, request: AssignRequest, newest: S
   const assignment = attachment === null || machine === null ? null : { attachment, machine };
   if (present === attachment && claim.assignment?.machine === assignment?.machine) return map;
   if (present !== expected) throw new EngineError("VOLUME_ASSIGNED", assignmentText(map));
-  const former = [...claim.former, ...(present === null ? [] : [digestOfIdentity(present)])];
+  const former = formerAfter(claim);
   // A late copy of an old request must not let a machine back in that remembers the volume's old content.
   if (attachment !== null && former.includes(digestOfIdentity(attachment)))
     throw new EngineError(
@@ -171,8 +212,9 @@ export function withAssignment(map: VolumeMap, request: AssignRequest, newest: S
   if (map.claim === undefined) checkUnused(map);
   return {
     ...map,
+    ...recordedOnMirrors(map),
     exclusive: { holder: "", detached: [] },
-    claim: { ...claim, assignment, former: former.slice(-FORMER_MAX), fence: newest },
+    claim: { ...claim, assignment, former, fence: newest },
   };
 }
 
@@ -185,6 +227,7 @@ export function asFormatted(map: VolumeMap, attachment: string): VolumeMap {
   const blankSnapshots = readySnapshots({ ...map, tree: map.tree && storableTree(map.tree) });
   return {
     ...map,
+    ...recordedOnMirrors(map),
     claim: { ...claim, isNew: false, blankSnapshots: blankSnapshots.map(({ id }) => id) },
   };
 }

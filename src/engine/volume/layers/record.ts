@@ -17,6 +17,7 @@ import {
   HOLE,
   type VolumeMap,
 } from "../../wire/volume-messages.ts";
+import { distrustedClaim } from "../assignment/rules.ts";
 import type { VolumeCalls } from "../calls.ts";
 import type { OwnerState } from "../owner/state.ts";
 import { copyBlocks, dataOffset, fillSums, sumsMatch } from "../runs.ts";
@@ -81,6 +82,7 @@ export function* adoptSourceTree(
   const serial = Math.max(tree.serial, found.tree.serial) + 1;
   const snapshots = isForced ? flagRecovered(found.tree) : found.tree.snapshots;
   return {
+    claim: isNewer ? distrustedClaim(map) : map.claim,
     sizeBytes: Math.max(map.sizeBytes, found.sizeBytes),
     tree: { ...found.tree, serial, snapshots, branch: host.random() },
   };

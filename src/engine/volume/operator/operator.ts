@@ -51,8 +51,8 @@ export function* createVolume(
 ): Task<VolumeStatus | null> {
   const { host } = node;
   const claim = newClaim(draft);
-  if (claim !== undefined && (draft.exclusive === false || draft.restore !== undefined))
-    throw new EngineError("BAD_OPTION", "a volume with a claim cannot be shared, or be a restore");
+  if (claim !== undefined && draft.exclusive === false)
+    throw new EngineError("BAD_OPTION", "a volume with a claim cannot be shared");
   const { maps, isUsed } = yield* callPaxos(
     node,
     { kind: "volume.list", local: false, stored: [] },
@@ -233,6 +233,8 @@ export function* editVolume(
     !stayingMembers(host).includes(asked.node as NodeId);
   const edit = goesWithNode ? { ...asked, keepsQuorum: true } : asked;
   checkEdit(node, first, edit, presences);
+  if (first.claim === undefined && applyMapEdit(first, edit).claim !== undefined)
+    yield* checkClaimSupport(node, name, presences);
   const isFirstPlan = first.plan === undefined && applyMapEdit(first, edit).plan !== undefined;
   if (isFirstPlan) yield* checkPlanSupport(node, name, presences);
   for (let map = first; ; map = yield* findMap(node, name)) {

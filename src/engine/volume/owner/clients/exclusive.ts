@@ -69,8 +69,9 @@ export class ExclusiveGuard {
   /** Decides on a new connection. With `refuse`, the caller gets a read-only export. */
   mayJoin(caller: VolumeCaller): AccessVerdict {
     const { map, proposed } = this.owner;
-    const { exclusive } = map;
-    if (this.changeCount > 0 || (proposed ?? map).exclusive !== exclusive) return "wait";
+    const { exclusive, claim } = map;
+    const next = proposed ?? map;
+    if (this.changeCount > 0 || next.exclusive !== exclusive || next.claim !== claim) return "wait";
     if (exclusive === undefined || this.writers.get(caller) === exclusive) return "go";
     if (!claimAdmits(map, caller.id)) return "refuse";
     if (!admitsWriter(exclusive, caller) || this.displacesPlainHolder(caller)) return "refuse";

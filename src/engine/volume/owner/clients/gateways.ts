@@ -161,8 +161,11 @@ export class Gateways {
   /** Closes the connections of the attachment that is about to lose the volume. */
   displace(): void {
     const { map } = this.owner;
-    this.leavers.clear();
+    // The pause keeps a close from starting another change of the map, or another session's write.
+    this.pauseCount++;
     this.disconnect(({ id }) => claimAdmits(map, id));
+    this.leavers.clear();
+    this.pauseCount--;
   }
 
   /** Treats the newest transaction as a foreign write, so that clients of disconnected gateways stop writing. */
