@@ -10,6 +10,7 @@ type LoadGroup = () => Promise<readonly CommandSpec[]>;
 /** The loader of each command group, by first word. Other commands still work, but load the whole registry. */
 const GROUPS: ReadonlyMap<string, LoadGroup> = new Map<string, LoadGroup>([
   ["backup", async () => (await import("./backup/backup.ts")).backupCommands],
+  ["csi", async () => (await import("./csi/csi.ts")).csiCommands],
   ["debug", async () => (await import("./store/store.ts")).storeCommands],
   ["doctor", async () => [(await import("./doctor/doctor.ts")).doctor]],
   ["env", async () => [(await import("./node/env.ts")).envCommand]],

@@ -13,6 +13,7 @@ import { explainCommand } from "./cli/explain.ts";
 import { manCommand } from "./cli/man.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 import { versionCommand } from "./cli/version.ts";
+import { csiCommands } from "./csi/csi.ts";
 import { demo } from "./demo/demo.ts";
 import { dfCommand } from "./df.ts";
 import { doctor } from "./doctor/doctor.ts";
@@ -74,6 +75,7 @@ export const registry: readonly CommandSpec[] = [
   ...s3Commands,
   ...storeCommands,
   ...volumeCommands,
+  ...csiCommands,
   witnessRun,
   configShow,
   secretRotate,

@@ -11,6 +11,7 @@ import { captureMutants } from "./table/capture.ts";
 import { secretMutants } from "./table/cluster-secret.ts";
 import { consoleMutants } from "./table/console.ts";
 import { copierMutants } from "./table/copier.ts";
+import { csiMutants } from "./table/csi.ts";
 import { diskMutants } from "./table/disks.ts";
 import { drainMutants } from "./table/drain.ts";
 import { entryCopyMutants } from "./table/entry-copies.ts";
@@ -55,6 +56,7 @@ import { zoneMutants } from "./table/zones.ts";
 export const mutants: readonly Mutant[] = [
   ...mergeMutants,
   ...bundleMutants,
+  ...csiMutants,
   ...entryCopyMutants,
   ...witnessMutants,
   ...paxosMutants,

@@ -39,6 +39,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     lock: "Run a command while holding a lock",
     token: "Give an application access to some keys",
     volume: "Block volumes, over NBD",
+    csi: "Give the pods of Kubernetes volumes",
     s3: "S3 objects, and audits of buckets",
     witness: "Cosign the checkpoints of someone else's log",
   },

@@ -78,7 +78,7 @@ const backendOf = (device: string): string =>
 export const isResumableCommand = (name: string): string =>
   `[ -e ${evidencePath(name)} ] && grep -qs . /sys/block/$(basename $(readlink ${mountablePath(name)}))/backend`;
 /** The file that saves the kernel's PID for the nbd device, to tell this connection from a later one. */
-const savedPidPath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
+export const savedPidPath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
 
 const backendPrefix = (name: string): string => `cairn:${name}:`;
 

@@ -1,0 +1,138 @@
+/**
+ * Puts the CSI driver's decisions, system calls and sockets together, and runs them until a signal.
+ */
+import { randomBytes } from "node:crypto";
+import { join, resolve } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import { CsiClusterAccess } from "../../engine/client/csi/cluster-access.ts";
+import { openNbdDevices } from "../../engine/client/csi/devices.ts";
+import { nodeFetcherOf, siteOf } from "../../engine/client/csi/kubernetes.ts";
+import { LINUX_MOUNTS, MOUNT_TOOLS } from "../../engine/client/csi/mounts.ts";
+import { openPluginLock, recordsIn } from "../../engine/client/csi/records.ts";
+import { openStandInDevices } from "../../engine/client/csi/stand-in.ts";
+import { findTool } from "../../engine/client/csi/tools.ts";
+import { controllerHandlers } from "../../engine/csi/controller.ts";
+import {
+  CSI_DRIVER_NAME,
+  identityHandlers,
+  registrationHandlers,
+} from "../../engine/csi/identity.ts";
+import type { CsiHandlers } from "../../engine/csi/messages.ts";
+import { CsiNode } from "../../engine/csi/node.ts";
+import { serveCsiSocket } from "../../engine/node/csi/grpc.ts";
+import { pause } from "../../engine/os/pause.ts";
+import type { Context } from "../cli/spec.ts";
+import { buildInfo } from "../cli/version.ts";
+import type { controllerOptions, nodeOptions } from "./options.ts";
+
+type ControllerContext = Context<typeof controllerOptions>;
+type NodeContext = Context<typeof nodeOptions>;
+
+const TOKEN_POLL_MS = 5_000;
+/** Disks pause between two plugins, so the waiting one looks often. */
+const LOCK_POLL_MS = 20;
+/** How long a waiting plugin gives the cluster to refuse it. */
+const CHECK_MS = 2_000;
+const ATTACHMENT_BYTES = 12;
+/** The names that Kubernetes allows for a Node. */
+const MACHINE_NAME = /^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$/;
+
+async function openAccess(ctx: ControllerContext): Promise<CsiClusterAccess> {
+  const { cluster, timeoutMs } = ctx;
+  const access = new CsiClusterAccess({ cluster, timeoutMs, tokenFile: ctx.options["token-file"] });
+  await access.loadToken();
+  return access;
+}
+
+function listen(ctx: ControllerContext, handlers: CsiHandlers): Promise<Disposable> {
+  const all = { ...identityHandlers(buildInfo.version), ...handlers };
+  return serveCsiSocket(resolve(ctx.options.socket), { handlers: all, logLine: ctx.logLine });
+}
+
+/** Reports that the driver serves, and then follows the token's file until a signal. */
+async function runUntilSignal(
+  ctx: ControllerContext,
+  access: CsiClusterAccess,
+  onNewToken?: () => void,
+): Promise<void> {
+  const socket = resolve(ctx.options.socket);
+  await ctx.answer(
+    { event: "ready", driver: CSI_DRIVER_NAME, socket },
+    `${CSI_DRIVER_NAME} is served at ${socket}`,
+  );
+  while (!ctx.signal.aborted) {
+    const isNew = await access.loadToken().catch((error) => ctx.logLine(error.message));
+    if (isNew === true) onNewToken?.();
+    await pause(TOKEN_POLL_MS, ctx.signal);
+  }
+}
+
+export async function serveController(ctx: ControllerContext): Promise<void> {
+  const cluster = await openAccess(ctx);
+  const fetchNode = nodeFetcherOf(ctx.options["service-account"]);
+  using _socket = await listen(ctx, controllerHandlers({ cluster, fetchNode }));
+  await runUntilSignal(ctx, cluster);
+}
+
+/** Waits for the plugin that runs on this machine to end. Returns false if a signal arrives first. */
+async function takeOver(
+  ctx: NodeContext,
+  folder: string,
+  access: CsiClusterAccess,
+): Promise<boolean> {
+  const tryLock = await openPluginLock(folder);
+  if (tryLock()) return true;
+  // A plugin that the cluster refuses must fail now, while the old one still serves the disks.
+  const check = access.request("GET /volumes", {}).catch((error: unknown) => {
+    if (!(error instanceof EngineError) || !error.row.retryable) throw error;
+  });
+  await Promise.race([check, pause(CHECK_MS, ctx.signal)]);
+  check.catch(() => {});
+  await ctx.answer({ event: "waiting" }, "waiting for this machine's running plugin to end");
+  while (!ctx.signal.aborted && !tryLock()) await pause(LOCK_POLL_MS, ctx.signal);
+  return !ctx.signal.aborted;
+}
+
+export async function serveNode(ctx: NodeContext): Promise<void> {
+  const { options, logLine } = ctx;
+  const { machine, register } = options;
+  if (!MACHINE_NAME.test(machine))
+    throw new EngineError(
+      "BAD_OPTION",
+      `--machine ${JSON.stringify(machine)} can be no Node's name`,
+    );
+  if (process.getuid?.() !== 0)
+    throw new EngineError("VOLUME_DEVICE", "the node plugin needs root");
+  for (const tool of MOUNT_TOOLS) findTool(tool);
+  const [folder, account] = [resolve(options["state-dir"]), options["service-account"]];
+  const cluster = await openAccess(ctx);
+  const attach = { cluster: ctx.cluster, logLine };
+  const devices = options["stand-in"]
+    ? openStandInDevices(attach, folder)
+    : await openNbdDevices(attach);
+  if (!(await takeOver(ctx, folder, cluster))) return;
+  const node = new CsiNode({
+    ...{ cluster, devices, machine, logLine },
+    fetchNode: nodeFetcherOf(account),
+    site: siteOf(account),
+    records: recordsIn(folder),
+    mounts: LINUX_MOUNTS,
+    sleep: pause,
+    randomText: () => randomBytes(ATTACHMENT_BYTES).toString("hex"),
+  });
+  {
+    await using stack = new AsyncDisposableStack();
+    stack.defer(() => node.handOver());
+    await node.resume();
+    stack.use(await listen(ctx, node.handlers));
+    if (register !== undefined) {
+      const handlers = registrationHandlers(resolve(options.socket), logLine);
+      const path = join(register, `${CSI_DRIVER_NAME}-reg.sock`);
+      stack.use(await serveCsiSocket(path, { handlers, logLine }));
+    }
+    void node.sweep(ctx.signal);
+    await runUntilSignal(ctx, cluster, () => node.restartProcesses());
+  }
+  // The kubelet's open connections would delay the exit, and with it the next plugin.
+  process.exit(0);
+}

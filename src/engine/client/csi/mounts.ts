@@ -1,0 +1,86 @@
+/**
+ * The file systems and mounts of the CSI node plugin, on Linux.
+ */
+import {
+  mkdir,
+  readFile,
+  realpath,
+  rmdir,
+  stat,
+  statfs,
+  unlink,
+  writeFile,
+} from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import type { CsiMounts, DeviceMount } from "../../csi/machine.ts";
+import { mountIn } from "../../os/mounts.ts";
+import { isFileMissing } from "../../store/os/file-system.ts";
+import { runTool } from "./tools.ts";
+
+export const MOUNT_TOOLS: readonly string[] = [
+  "mkfs.ext4",
+  "e2fsck",
+  "resize2fs",
+  "mount",
+  "umount",
+];
+/** The exit status of e2fsck after it has corrected all errors. */
+const CORRECTED = 1;
+
+/** Parses a line of /proc/self/mountinfo. A bound device file shows as the root of a mount of /dev. */
+function deviceMountIn(line: string): DeviceMount {
+  const { point, root } = mountIn(line);
+  const [own = "", shared = ""] = line.split(" - ");
+  const [type, source = ""] = shared.split(" ");
+  const isDeviceFile = type === "devtmpfs" || type === "tmpfs";
+  const isReadOnly = own.split(" ")[5]?.split(",").includes("ro") === true;
+  return { point, device: isDeviceFile ? join("/dev", root) : source, isReadOnly };
+}
+
+/** Throws if the table cannot be read, since an empty one would say that nothing is mounted. */
+const mountTable = async (): Promise<DeviceMount[]> =>
+  (await readFile("/proc/self/mountinfo", "utf8")).trimEnd().split("\n").map(deviceMountIn);
+
+function unlessMissing(error: unknown): null {
+  if (isFileMissing(error)) return null;
+  throw error;
+}
+
+export const LINUX_MOUNTS: CsiMounts = {
+  async at(path) {
+    // The path itself is not touched, since its file system may have failed.
+    const parent = await realpath(dirname(path)).catch(unlessMissing);
+    const point = parent && join(parent, basename(path));
+    return (await mountTable()).findLast((each) => each.point === point) ?? null;
+  },
+  of: async (device) => (await mountTable()).filter((each) => each.device === device),
+  async format(device) {
+    // A new volume reads as zeroes, apart from what an interrupted mkfs has written.
+    const extended = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
+    await runTool(["mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-E", extended, device]);
+  },
+  async mount(device, path, flags) {
+    await runTool(["e2fsck", "-p", device], CORRECTED);
+    await mkdir(path, { recursive: true, mode: 0o750 });
+    await runTool(["mount", "-t", "ext4", "-o", ["defaults", ...flags].join(","), device, path]);
+  },
+  grow: async (device) => void (await runTool(["resize2fs", device])),
+  async bind({ source, target, isBlock, isReadOnly }) {
+    await mkdir(isBlock ? dirname(target) : target, { recursive: true, mode: 0o750 });
+    if (isBlock) await writeFile(target, "", { flag: "a", mode: 0o600 });
+    await runTool(["mount", "-o", isReadOnly ? "bind,ro" : "bind", source, target]);
+  },
+  unmount: async (path) => void (await runTool(["umount", path])),
+  async removeTarget(path) {
+    const found = await stat(path).catch(unlessMissing);
+    if (found?.isDirectory() === true) await rmdir(path);
+    else if (found?.isFile() === true && found.size === 0) await unlink(path);
+  },
+  async usage(path) {
+    const { bsize, blocks, bfree, bavail, files, ffree } = await statfs(path);
+    return {
+      bytes: { total: blocks * bsize, used: (blocks - bfree) * bsize, available: bavail * bsize },
+      inodes: { total: files, used: files - ffree, available: ffree },
+    };
+  },
+};

@@ -1,0 +1,65 @@
+/**
+ * Devices for tests on a kernel without the nbd driver: `volume attach --socket`, nbdfuse and a loop
+ * device. Such a device neither grows nor outlives its process.
+ */
+import { rm, stat, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import type { AttachProcess, CsiDevices, StageRecord } from "../../csi/machine.ts";
+import { shortDigest } from "../../csi/requests.ts";
+import { pause } from "../../os/pause.ts";
+import { type AttachOptions, spawnAttach } from "./attach-process.ts";
+import { deviceSizeOf } from "./devices.ts";
+import { findTool, runTool } from "./tools.ts";
+
+const POLL_MS = 10;
+
+export function openStandInDevices(options: AttachOptions, folder: string): CsiDevices {
+  const nbdfuse = findTool("nbdfuse");
+  const loops = new Map<string, string>();
+
+  function start({ volume, attachment }: StageRecord): AttachProcess {
+    // A socket's path has at most 107 bytes.
+    const file = join(folder, shortDigest(volume).slice(0, 12));
+    const socket = `${file}.sock`;
+    const child = spawnAttach(options, [volume, "--identity", attachment, "--socket", socket]);
+    const ended = Promise.withResolvers<void>();
+
+    async function setUp(): Promise<string> {
+      await writeFile(file, "");
+      const fuse = Bun.spawn([nbdfuse, "-C", "1", file, "--unix", socket], { detached: true });
+      while (fuse.exitCode === null && (await stat(file)).size === 0) await pause(POLL_MS);
+      const device = await runTool(["losetup", "--find", "--show", file]);
+      loops.set(volume, device);
+      return device;
+    }
+    const fail = (error: unknown): null => {
+      options.logLine(`${volume}: ${error}`);
+      ended.resolve();
+      return null;
+    };
+    const ready = child.isReady.then((isReady) => (isReady ? setUp().catch(fail) : null));
+
+    async function tearDown(): AttachProcess["exited"] {
+      await Promise.race([ended.promise, child.exited]);
+      // A process that still waits for the cluster has nothing above it.
+      const isServing = await Promise.race([child.isReady, false]);
+      if (!isServing) child.stop();
+      const device = await ready;
+      if (device !== null) await runTool(["losetup", "--detach", device]).catch(fail);
+      if (await child.isReady) await runTool(["umount", "--lazy", file]).catch(fail);
+      if (isServing) child.stop();
+      const exit = await child.exited;
+      loops.delete(volume);
+      await rm(file, { force: true }).catch(fail);
+      return exit;
+    }
+    return { ready, exited: tearDown(), stop: ended.resolve, leave: ended.resolve };
+  }
+
+  return {
+    start,
+    find: (volume) => loops.get(volume) ?? null,
+    discard: async () => {},
+    sizeOf: deviceSizeOf,
+  };
+}

@@ -1,0 +1,157 @@
+/**
+ * Stages volumes on this machine: the record, the assignment, the device and its file system, in that
+ * order. Unstaging undoes them in reverse. Each step first looks whether an earlier try has done it.
+ */
+import type { AnswerTo } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import { mayFormat } from "../volume/assignment/rules.ts";
+import { type CsiCluster, findVolume } from "./cluster.ts";
+import { CsiError, toCsiError, unlessRefused } from "./errors.ts";
+import { type FetchNode, requireGivenUp } from "./liveness.ts";
+import type { CsiMounts, CsiRecords, StageRecord } from "./machine.ts";
+import type { VolumeUse } from "./requests.ts";
+import { AttachSupervisor, type SupervisorDeps } from "./supervisor.ts";
+
+export type StagingDeps = Omit<SupervisorDeps, "markLost"> & {
+  readonly cluster: CsiCluster;
+  readonly fetchNode: FetchNode;
+  readonly records: CsiRecords;
+  readonly mounts: CsiMounts;
+  /** The name of this machine's Node. */
+  readonly machine: string;
+  /** Tells this Kubernetes from another that uses the same cluster, and perhaps the same names of Nodes. */
+  readonly site: string;
+  randomText(): string;
+};
+
+type AssignAnswer = AnswerTo<"POST /volumes/:name/assign">;
+type Assigned = { readonly record: StageRecord; readonly answer: AssignAnswer };
+type Assignment = { readonly attachment: string; readonly machine: string };
+
+export class VolumeStaging {
+  readonly supervisor: AttachSupervisor;
+  private readonly deps: StagingDeps;
+
+  constructor(deps: StagingDeps) {
+    this.deps = deps;
+    const markLost = (record: StageRecord): Promise<void> =>
+      deps.records.write({ ...record, phase: "lost" });
+    this.supervisor = new AttachSupervisor({ ...deps, markLost });
+  }
+
+  /** Makes the volume ready for pods, and returns the path of its device. */
+  async stage(volume: string, path: string, use: VolumeUse): Promise<string> {
+    try {
+      const assigned = (await this.confirm(volume, path, use)) ?? (await this.assign(volume, use));
+      return await this.prepare(assigned, path, use);
+    } catch (error) {
+      if (error instanceof CsiError || (await this.deps.records.read(volume)) === null) throw error;
+      // After most other codes the kubelet would not unstage, and the volume would stay assigned.
+      throw new CsiError("UNAVAILABLE", toCsiError(error).message);
+    }
+  }
+
+  async unstage(volume: string, path: string): Promise<void> {
+    const record = await this.deps.records.read(volume);
+    if (record === null) await this.clearStray(volume);
+    else await this.release(record, path);
+  }
+
+  /** Clears an assignment to this machine that has no record, as after a reboot. */
+  async clearStray(volume: string): Promise<void> {
+    if ((await this.deps.records.read(volume)) !== null) return;
+    const assignment = (await findVolume(this.deps.cluster, volume))?.assignment;
+    if (assignment != null && this.isOwn(assignment))
+      await this.clear(volume, assignment.attachment);
+  }
+
+  isOwn({ attachment, machine }: Assignment): boolean {
+    const isOfSite = attachment.startsWith(`${this.deps.site}-`);
+    return machine === this.deps.machine && isOfSite;
+  }
+
+  /**
+   * Has the cluster confirm an earlier staging. One that has lost its assignment or its writes is
+   * released, since the kernel's cache of it may be out of date.
+   */
+  private async confirm(volume: string, path: string, use: VolumeUse): Promise<Assigned | null> {
+    const record = await this.deps.records.read(volume);
+    if (record === null) return null;
+    if (record.phase === "assigned" && !this.supervisor.isSpent(volume)) {
+      if (record.isBlock !== use.isBlock)
+        throw new CsiError("ALREADY_EXISTS", `${volume} is staged here in the other volumeMode`);
+      const request = this.swap(record, record.attachment);
+      const answer = await unlessRefused(request, "VOLUME_ASSIGNED", "NOT_FOUND");
+      if (answer !== null) return { record, answer };
+    }
+    await this.release(record, path);
+    return null;
+  }
+
+  private async assign(volume: string, { isBlock }: VolumeUse): Promise<Assigned> {
+    const { cluster, records, fetchNode, machine, site, randomText } = this.deps;
+    const { assignment } = await cluster.request("GET /volumes/:name", { name: volume });
+    if (assignment != null && assignment.machine !== machine)
+      await requireGivenUp(fetchNode, { volume, machine: assignment.machine });
+    const drawn = { volume, attachment: `${site}-${randomText()}`, isBlock };
+    await records.write({ ...drawn, phase: "assigning" });
+    const answer = await this.swap(drawn, assignment?.attachment ?? null);
+    const record = { ...drawn, phase: "assigned" } as const;
+    await records.write(record);
+    return { record, answer };
+  }
+
+  private swap(
+    { volume, attachment }: Pick<StageRecord, "volume" | "attachment">,
+    expected: string | null,
+  ): Promise<AssignAnswer> {
+    const body = { expected, attachment, machine: this.deps.machine };
+    return this.deps.cluster.request("POST /volumes/:name/assign", { name: volume, body });
+  }
+
+  private async clear(name: string, expected: string): Promise<void> {
+    const body = { expected, attachment: null, machine: null };
+    const request = this.deps.cluster.request("POST /volumes/:name/assign", { name, body });
+    await unlessRefused(request, "VOLUME_ASSIGNED", "NOT_FOUND");
+  }
+
+  private async prepare(
+    { record, answer }: Assigned,
+    path: string,
+    use: VolumeUse,
+  ): Promise<string> {
+    const { cluster, mounts } = this.deps;
+    const { volume: name, attachment } = record;
+    const device = await this.supervisor.deviceOf(record);
+    // Nothing that is read from the device decides this, so a failed read cannot lead to mkfs.
+    if (mayFormat(answer, attachment)) {
+      if (!use.isBlock) await mounts.format(device);
+      await cluster.request("POST /volumes/:name/formatted", { name, body: { attachment } });
+    }
+    if (use.isBlock) return device;
+    if ((await mounts.at(path)) === null) await mounts.mount(device, path, use.mountFlags);
+    const mounted = await mounts.at(path);
+    if (mounted?.device !== device)
+      throw new EngineError(
+        "VOLUME_DEVICE",
+        `${path} has another file system than that of ${name}`,
+      );
+    if (!mounted.isReadOnly) await mounts.grow(device);
+    return device;
+  }
+
+  private async release({ volume, attachment }: StageRecord, path: string): Promise<void> {
+    const { mounts, devices, records } = this.deps;
+    if ((await mounts.at(path)) !== null) await mounts.unmount(path);
+    const device = devices.find(volume);
+    const [user] = device === null ? [] : await mounts.of(device);
+    if (user !== undefined)
+      throw new CsiError(
+        "UNAVAILABLE",
+        `${volume} cannot leave its device while it is mounted at ${user.point}; delete that pod`,
+      );
+    await this.supervisor.stop(volume);
+    await this.clear(volume, attachment);
+    await records.remove(volume);
+  }
+}

@@ -1,0 +1,153 @@
+/** The answers of the CSI controller to bad input, to repeated requests, and in an outage. */
+import { expect, test } from "bun:test";
+import { answerCsiCall, csiMethodOf } from "../../src/engine/csi/messages.ts";
+import { claim, FILE_SYSTEM, MIB, nodeObject } from "./requests.ts";
+import { CsiWorld, use } from "./world.ts";
+
+const create = (world: CsiWorld, request: object) =>
+  world.call("controller", "CreateVolume", request);
+const withMode = (mode: number) => ({
+  capabilities: [FILE_SYSTEM, { mount: {}, accessMode: { mode } }],
+});
+const xfs = { capabilities: [{ ...FILE_SYSTEM, mount: { fsType: "xfs" } }] };
+
+test.each([
+  [{ name: "" }, "INVALID_ARGUMENT", "no name"],
+  [{ capabilities: [] }, "INVALID_ARGUMENT", "no volume capabilities"],
+  [{ capabilities: [{ accessMode: { mode: 1 } }] }, "INVALID_ARGUMENT", "file system or raw"],
+  [withMode(3), "INVALID_ARGUMENT", "one machine at a time"],
+  [withMode(5), "INVALID_ARGUMENT", "ReadWriteOnce"],
+  [xfs, "INVALID_ARGUMENT", '"xfs" is not offered'],
+  [
+    { parameters: { replicas: "3" } },
+    "INVALID_ARGUMENT",
+    'unknown parameter "replicas": use mirrors',
+  ],
+  [{ parameters: { mirrors: "three" } }, "INVALID_ARGUMENT", '"three"'],
+  [{ parameters: { answer: "soon" } }, "INVALID_ARGUMENT", '"soon"'],
+  [{ mutableParameters: { iops: "1" } }, "INVALID_ARGUMENT", '"iops"'],
+  [{ range: { requiredBytes: -1 } }, "INVALID_ARGUMENT", "negative"],
+  [{ range: { requiredBytes: 2 ** 43 + 1 } }, "OUT_OF_RANGE", "8T"],
+  [{ range: { requiredBytes: 2 ** 62 } }, "OUT_OF_RANGE", "8T"],
+  [{ range: { requiredBytes: 32 * MIB + 1, limitBytes: 32 * MIB + 2 } }, "OUT_OF_RANGE", "limit"],
+  [{ source: {} }, "INVALID_ARGUMENT", "either a snapshot or a volume"],
+  [{ source: { snapshot: { id: "../x" } } }, "NOT_FOUND", '"../x"'],
+  [{ source: { volume: { id: "gone" } } }, "NOT_FOUND", "gone"],
+])("the request %j is refused with %s, and makes nothing", async (fields, code, words) => {
+  const world = new CsiWorld();
+  const reply = await create(world, claim("db", 32, fields));
+  expect(reply).toEqual({ code, message: expect.stringContaining(words) });
+  expect(world.cluster.volumes.size).toBe(0);
+});
+
+test("bytes that are no request, and a method of the other service, get their codes", async () => {
+  const { handlers } = await new CsiWorld().plugin("controller");
+  const send = (method: "CreateVolume" | "NodeGetInfo") =>
+    answerCsiCall(handlers, csiMethodOf(method).path, Uint8Array.of(10, 200)).catch(
+      ({ code }) => code,
+    );
+  expect([await send("CreateVolume"), await send("NodeGetInfo")]).toEqual([
+    "INVALID_ARGUMENT",
+    "UNIMPLEMENTED",
+  ]);
+});
+
+test("a volume gets a valid name, whole blocks, its class's settings and its claim", async () => {
+  const world = new CsiWorld();
+  const parameters = {
+    mirrors: "2",
+    "csi.storage.k8s.io/pvc/namespace": "shop",
+    "csi.storage.k8s.io/pvc/name": "data",
+  };
+  const range = { requiredBytes: 32 * MIB + 1 };
+  const { volume } = await create(world, claim("Ünusual Name", 0, { parameters, range }));
+  expect(volume.volumeId).toMatch(/^pvc-[0-9a-f]{32}$/);
+  const status = { sizeBytes: 32 * MIB + 4_096, claim: "shop/data", isNew: true };
+  expect(world.cluster.status(volume.volumeId)).toMatchObject(status);
+  expect(world.cluster.volume(volume.volumeId).map.mirrors).toHaveLength(2);
+});
+
+test("a different request for an existing name is ALREADY_EXISTS", async () => {
+  const world = new CsiWorld();
+  world.cluster.answer("POST /volumes", { body: { name: "by-hand", sizeBytes: 32 * MIB } });
+  await create(world, claim("db"));
+  const source = { volume: { id: "by-hand" } };
+  const others = [claim("by-hand"), claim("db", 64), claim("db", 32, { source })];
+  for (const other of [...others, claim("db", 32, { parameters: { mirrors: "1" } })])
+    expect((await create(world, other)).code).toBe("ALREADY_EXISTS");
+  await world.ok("controller", "CreateSnapshot", { volumeId: "db", name: "s" });
+  const second = await world.call("controller", "CreateSnapshot", {
+    volumeId: "by-hand",
+    name: "s",
+  });
+  expect(second.code).toBe("ALREADY_EXISTS");
+});
+
+test("a volume past the cluster's limit is RESOURCE_EXHAUSTED, and leaves no snapshot", async () => {
+  const world = new CsiWorld();
+  world.cluster.volumesMax = 1;
+  await create(world, claim("db"));
+  for (const more of [{}, { source: { volume: { id: "db" } } }])
+    expect(await create(world, claim("more", 32, more))).toEqual({
+      code: "RESOURCE_EXHAUSTED",
+      message: "a cluster can have at most 1 volumes",
+    });
+  expect(world.cluster.volume("db").snapshots.size).toBe(0);
+});
+
+test("an outage is never NOT_FOUND, and never a finished deletion", async () => {
+  const world = new CsiWorld();
+  await create(world, claim("db"));
+  await world.ok("controller", "CreateSnapshot", { volumeId: "db", name: "s" });
+  world.faultAt = (step) => (step.includes("/volumes") ? "error before" : null);
+  const db = use("db", FILE_SYSTEM, { name: "t", snapshotId: "db:s", ...claim("new", 64) });
+  const replies = [
+    await create(world, claim("old", 32, { source: { snapshot: { id: "db:s" } } })),
+    await world.call("controller", "DeleteVolume", db),
+    await world.call("controller", "DeleteSnapshot", db),
+    await world.call("controller", "CreateSnapshot", db),
+    await world.call("controller", "ControllerExpandVolume", db),
+    await world.call("controller", "ValidateVolumeCapabilities", db),
+    await world.call("m1", "NodeStageVolume", db),
+    await world.call("m1", "NodeUnstageVolume", db),
+  ];
+  expect(replies.map(({ code }) => code)).toEqual(replies.map(() => "UNAVAILABLE"));
+});
+
+test("a volume is not deleted while it has a snapshot, or a live machine has it", async () => {
+  const world = new CsiWorld();
+  const remove = () => world.call("controller", "DeleteVolume", { volumeId: "db" });
+  await create(world, claim("db"));
+  await world.ok("controller", "CreateSnapshot", { volumeId: "db", name: "monday" });
+  const code = "FAILED_PRECONDITION";
+  expect(await remove()).toEqual({ code, message: expect.stringContaining("monday") });
+  await world.ok("controller", "DeleteSnapshot", { snapshotId: "db:monday" });
+  await world.mount("m1", use("db"));
+  expect(await remove()).toEqual({ code, message: expect.stringContaining("in use on m1") });
+  world.nodeReply = { status: 200, body: nodeObject("Unknown"), nowMs: 360_000 };
+  expect([(await remove()).code, (await remove()).code]).toEqual(["OK", "OK"]);
+  expect(world.cluster.volumes.size).toBe(0);
+});
+
+test("a clone that was given up does not keep its source from being deleted", async () => {
+  const world = new CsiWorld();
+  await create(world, claim("db"));
+  world.faultAt = (step) => (step.endsWith("/clone") ? "kill before" : null);
+  await create(world, claim("copy", 32, { source: { volume: { id: "db" } } }));
+  expect(world.cluster.volume("db").snapshots.size).toBe(1);
+  await world.ok("controller", "DeleteVolume", { volumeId: "db" });
+  expect(world.cluster.volumes.size).toBe(0);
+});
+
+test("a volume never shrinks, and a concurrent call for it is ABORTED", async () => {
+  const world = new CsiWorld();
+  await world.plugin("controller");
+  const replies = await Promise.all([
+    create(world, claim("db", 64)),
+    create(world, claim("db", 64)),
+  ]);
+  expect(replies.map(({ code }) => code)).toEqual(["OK", "ABORTED"]);
+  const smaller = { volumeId: "db", range: { requiredBytes: 32 * MIB } };
+  const { capacityBytes } = await world.ok("controller", "ControllerExpandVolume", smaller);
+  expect(capacityBytes).toBe(64 * MIB);
+});

@@ -1,0 +1,220 @@
+/**
+ * The CSI driver as processes, with a real cluster, real mounts on stand-in devices, and an API server
+ * that the test plays. The driver has only a token for volumes.
+ */
+import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { open } from "node:fs/promises";
+import { join } from "node:path";
+import { authorityBundleOf, issueNodeCertificate } from "../../src/engine/node/tls/x509.ts";
+import { authoritySeedOf, validityAt } from "../../src/engine/operations/authority.ts";
+import { presentMounts } from "../../src/engine/os/mounts.ts";
+import { TlsCluster } from "../node/tls/cluster.ts";
+import { callSocket, PluginProcess, sendBody } from "./plugin-process.ts";
+import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS } from "./requests.ts";
+
+setDefaultTimeout(240_000);
+
+const hasTools = process.getuid?.() === 0 && Bun.which("nbdfuse") !== null;
+
+describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
+  const stack = new AsyncDisposableStack();
+  const nodes = new Map([["m1", nodeObject("True")]]);
+  let live: TlsCluster;
+  let env: Record<string, string | undefined>;
+  let controller: PluginProcess;
+  let m1: PluginProcess;
+
+  const at = (...path: string[]): string => join(live.bench.folder, ...path);
+  const start = (name: string, ...words: string[]): PluginProcess => {
+    const access = [
+      "--cluster",
+      `https://127.0.0.1:${live.port("a", 1)}`,
+      "--token-file",
+      at("csi.token"),
+    ];
+    const all = [...access, "--service-account", at("account"), ...words];
+    return stack.use(new PluginProcess(at(`${name}.sock`), all, env));
+  };
+  const startNode = (machine: string, ...words: string[]): PluginProcess =>
+    start(
+      machine,
+      "node",
+      "--machine",
+      machine,
+      "--state-dir",
+      at(machine),
+      "--stand-in",
+      ...words,
+    );
+  const use = (volumeId: string, capability: object = FILE_SYSTEM, machine = "m1") => ({
+    ...{ volumeId, capability },
+    stagingPath: at(`${machine} staging`, volumeId),
+    path: at(`${machine}-pod`, volumeId),
+  });
+  async function mount(plugin: PluginProcess, request: object): Promise<void> {
+    for (const method of ["NodeStageVolume", "NodePublishVolume"] as const)
+      for (const _ of [1, 2]) await plugin.ok(method, request);
+  }
+  async function unmount(plugin: PluginProcess, request: ReturnType<typeof use>): Promise<void> {
+    for (const _ of [1, 2]) await plugin.ok("NodeUnpublishVolume", request);
+    for (const _ of [1, 2])
+      await plugin.ok("NodeUnstageVolume", { ...request, path: request.stagingPath });
+    expect(existsSync(request.path)).toBe(false);
+  }
+  const ownMounts = (): string[] =>
+    presentMounts().flatMap(({ point }) => (point.startsWith(at()) ? [point] : []));
+
+  function serveNodes(): number {
+    const seeds = [authoritySeedOf(new Uint8Array(32).fill(7))] as const;
+    const holder = { name: "api", names: ["127.0.0.1"] };
+    const pem = issueNodeCertificate(seeds, holder, validityAt(Date.now(), 3_600_000));
+    mkdirSync(at("account"));
+    writeFileSync(at("account", "ca.crt"), authorityBundleOf(seeds));
+    writeFileSync(at("account", "token"), "pod-token\n");
+    const fetch = ({ url, headers }: Request): Response => {
+      const name = new URL(url).pathname.replace("/api/v1/nodes/", "");
+      if (headers.get("authorization") !== "Bearer pod-token")
+        return Response.json({}, { status: 401 });
+      if (nodes.has(name)) return Response.json(nodes.get(name));
+      return Response.json({ kind: "Status", details: { name } }, { status: 404 });
+    };
+    const tls = { cert: pem, key: pem };
+    return stack.use(Bun.serve({ hostname: "127.0.0.1", port: 0, tls, fetch })).port!;
+  }
+
+  beforeAll(async () => {
+    live = stack.use(await new TlsCluster().reserve([..."abc"]));
+    for (const name of "abc") live.secure(name);
+    await live.formed([..."abc"]);
+    await live.logIn();
+    const made = await live.ok("token", "create", "csi", "--grant", "volume:pvc-*:rw", "--json");
+    writeFileSync(at("csi.token"), JSON.parse(made).token);
+    writeFileSync(at("ca.pem"), await live.ok("tls", "ca"));
+    env = {
+      ...live.bench.env,
+      CAIRN_CA: at("ca.pem"),
+      KUBERNETES_SERVICE_HOST: "127.0.0.1",
+      KUBERNETES_SERVICE_PORT: String(serveNodes()),
+    };
+    [controller, m1] = [
+      start("controller", "controller"),
+      startNode("m1", "--register", at("registry")),
+    ];
+    await Promise.all([controller.reports("ready"), m1.reports("ready")]);
+  });
+
+  afterAll(async () => {
+    for (const point of ownMounts().toReversed()) Bun.spawnSync(["umount", "--lazy", point]);
+    await stack.disposeAsync();
+  });
+
+  test("the plugin registers itself, on sockets that only root can open", async () => {
+    const [socket = ""] = readdirSync(at("registry")).map((name) => at("registry", name));
+    const { name } = await m1.ok("GetPluginInfo");
+    const info = { type: "CSIPlugin", name, endpoint: m1.socket, supportedVersions: ["1.0.0"] };
+    expect(await callSocket(socket, "GetInfo")).toEqual({ ...info, code: "OK" });
+    expect(await m1.ok("NodeGetInfo")).toMatchObject({ nodeId: "m1" });
+    expect([socket, m1.socket].map((path) => statSync(path).mode & 0o777)).toEqual([0o600, 0o600]);
+  });
+
+  test("a cut or oversized request, and a name outside the token's grant, get their codes", async () => {
+    const replies = [
+      await sendBody(controller.socket, "CreateVolume", Buffer.of(0, 0, 0, 0, 9, 1)),
+      await controller.call("CreateVolume", claim("x".repeat(65_536))),
+      await controller.call("CreateVolume", claim("other")),
+      await controller.call("DeleteVolume", { volumeId: "../pvc-é" }),
+    ];
+    const codes = ["INVALID_ARGUMENT", "INVALID_ARGUMENT", "PERMISSION_DENIED", "OK"];
+    expect(replies.map(({ code }) => code)).toEqual(codes);
+  });
+
+  test("ext4 is written, snapshotted, restored and deleted", async () => {
+    const [db, old] = [use("pvc-db"), use("pvc-old")];
+    await controller.ok("CreateVolume", claim("pvc-db"));
+    await mount(m1, db);
+    writeFileSync(join(db.path, "file"), "monday", { flush: true });
+    const { snapshot } = await controller.ok("CreateSnapshot", { ...db, name: "monday" });
+    writeFileSync(join(db.path, "file"), "tuesday");
+    const { usage } = await m1.ok("NodeGetVolumeStats", db);
+    expect(usage[0].total).toBeWithin(20 * MIB, 32 * MIB);
+    const reader = { ...db, path: `${db.path}-reader`, readonly: true };
+    await mount(m1, reader);
+    expect(() => writeFileSync(join(reader.path, "file"), "")).toThrow("EROFS");
+    await m1.ok("NodeUnpublishVolume", reader);
+    await unmount(m1, db);
+
+    const source = { snapshot: { id: snapshot.snapshotId } };
+    await controller.ok("CreateVolume", claim("pvc-old", 32, { source }));
+    await controller.ok("DeleteSnapshot", snapshot);
+    await controller.ok("DeleteVolume", db);
+    await mount(m1, old);
+    expect(readFileSync(join(old.path, "file"), "utf8")).toBe("monday");
+    await unmount(m1, old);
+    await controller.ok("DeleteVolume", old);
+    expect([ownMounts(), readdirSync(at("m1"))]).toEqual([[], ["plugin.lock"]]);
+  });
+
+  test("raw blocks are cloned into a larger claim, and move only off a Node that is gone", async () => {
+    const [first, moved] = [use("pvc-raw", RAW_BLOCKS), use("pvc-raw", RAW_BLOCKS, "m2")];
+    const write = async (path: string, text: string): Promise<void> => {
+      await using file = await open(path, "r+");
+      await file.write(text.padEnd(4_096), 0);
+      await file.sync();
+    };
+    const read = (path: string): string => readFileSync(path).toString("latin1", 0, 4_096).trim();
+    await controller.ok("CreateVolume", claim("pvc-raw", 16, { capabilities: [RAW_BLOCKS] }));
+    await mount(m1, first);
+    await write(first.path, "from m1");
+    const m2 = await startNode("m2").reports("ready");
+    expect((await m2.call("NodeStageVolume", moved)).message).toStartWith(
+      "pvc-raw is in use on m1",
+    );
+    expect((await controller.call("DeleteVolume", first)).code).toBe("FAILED_PRECONDITION");
+    nodes.delete("m1");
+    await mount(m2, moved);
+    await expect(write(first.path, "too late")).rejects.toThrow();
+    await unmount(m1, first);
+
+    const copy = use("pvc-copy", RAW_BLOCKS);
+    await controller.ok(
+      "CreateVolume",
+      claim("pvc-copy", 20, { source: { volume: { id: "pvc-raw" } } }),
+    );
+    await mount(m1, copy);
+    expect([read(moved.path), read(copy.path)]).toEqual(["from m1", "from m1"]);
+    expect((await m1.ok("NodeGetVolumeStats", copy))["usage"]).toMatchObject([{ total: 20 * MIB }]);
+    await Promise.all([unmount(m1, copy), unmount(m2, moved)]);
+    for (const each of [first, copy]) await controller.ok("DeleteVolume", each);
+    expect([ownMounts(), await live.ok("volume", "list", "--json")]).toEqual([
+      [],
+      expect.not.stringContaining("pvc-"),
+    ]);
+  });
+
+  test("a second plugin waits for the first, and fails at once if the cluster refuses it", async () => {
+    const good = readFileSync(at("csi.token"), "utf8");
+    writeFileSync(at("wrong.token"), `${good.slice(0, -4)}0000`);
+    const words = ["node", "--machine", "m1", "--state-dir", at("m1"), "--stand-in"];
+    const access = [
+      "--cluster",
+      `https://127.0.0.1:${live.port("a", 1)}`,
+      "--token-file",
+      at("wrong.token"),
+    ];
+    await using refused = new PluginProcess(m1.socket, [...words, ...access], env);
+    expect(await refused.child.exited).toBeGreaterThan(0);
+    const next = await startNode("m1").reports("waiting");
+    await m1.ok("Probe");
+    expect(next.output).not.toContain('"ready"');
+    await m1[Symbol.asyncDispose]();
+    await (await next.reports("ready")).ok("Probe");
+    expect([m1.child.exitCode, readdirSync(at("registry"))]).toEqual([0, []]);
+  });
+
+  test("a cluster whose files are missing is an outage, and not a deleted volume", async () => {
+    const words = ["controller", "--cluster", at("missing")];
+    await using lost = await new PluginProcess(at("lost.sock"), words, env).reports("ready");
+    expect((await lost.call("DeleteVolume", { volumeId: "pvc-db" })).code).toBe("UNAVAILABLE");
+  });
+});

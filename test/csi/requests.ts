@@ -1,0 +1,23 @@
+/** The requests that the tests of the CSI driver share. */
+export const MIB = 1_024 * 1_024;
+export const FILE_SYSTEM = { mount: {}, accessMode: { mode: 1 } };
+export const RAW_BLOCKS = { block: {}, accessMode: { mode: 1 } };
+
+export const claim = (name: string, mebibytes = 32, more: object = {}): object => ({
+  name,
+  range: { requiredBytes: mebibytes * MIB },
+  capabilities: [FILE_SYSTEM],
+  ...more,
+});
+
+/** A Node as the API server shows it. */
+export const nodeObject = (status: string, sinceMs = 0, taints: string[] = []): object => ({
+  kind: "Node",
+  spec: { taints: taints.map((key) => ({ key, effect: "NoExecute" })) },
+  status: {
+    conditions: [
+      { type: "DiskPressure", status: "False", lastTransitionTime: new Date(0).toISOString() },
+      { type: "Ready", status, lastTransitionTime: new Date(sinceMs).toISOString() },
+    ],
+  },
+});
