@@ -79,9 +79,9 @@ test("a standard copy of a reduced object has data of its own, and an unknown cl
   await diskShare();
   expect(await classOf("safe")).toBeUndefined();
   expect((diskBytesOf(live) - before) / (2 * MIB)).toBeCloseTo(3, 2);
-  expect(await outcomeOf(a.putObject({ Bucket, Key: "x", Body: "x", StorageClass: "GLACIER" }))).toBe(
-    "400 InvalidStorageClass",
-  );
+  expect(
+    await outcomeOf(a.putObject({ Bucket, Key: "x", Body: "x", StorageClass: "GLACIER" })),
+  ).toBe("400 InvalidStorageClass");
   expect((await live.run("s3", "bucket", "class", Bucket, "cold")).stderr).toContain(
     "expected standard or reduced",
   );

@@ -11,7 +11,9 @@ export const Bucket = "docs";
 
 /** Every block of 256 KiB has a byte of its own, and every code ends in a stripe that is not full. */
 const bodyOf = (size: number): Buffer =>
-  Buffer.from(Uint8Array.from({ length: size }, (_, at) => 65 + (at >> 18) + (at % 7 === 0 ? 32 : 0)));
+  Buffer.from(
+    Uint8Array.from({ length: size }, (_, at) => 65 + (at >> 18) + (at % 7 === 0 ? 32 : 0)),
+  );
 
 /** The bucket's default class is reduced. Only `2+1` has that class, and the keys name the codes. */
 export const BODIES: Readonly<Record<string, Buffer>> = {
