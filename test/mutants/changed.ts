@@ -17,6 +17,7 @@ const SIMULATOR_FOLDERS: Readonly<Record<string, readonly string[]>> = {
   witness: ["log"],
   sync: ["sync", "paxos"],
   table: ["s3"],
+  erasure: ["s3"],
   expiry: ["s3"],
   feed: ["s3"],
   volume: ["volume"],

@@ -39,7 +39,6 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     lock: "Run a command while holding a lock",
     token: "Give an application access to some keys",
     volume: "Block volumes, over NBD",
-    csi: "Give the pods of Kubernetes volumes",
     s3: "S3 objects, and audits of buckets",
     witness: "Cosign the checkpoints of someone else's log",
   },
@@ -62,7 +61,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   },
 };
 /** The commands whose names say what they do. They share one line. */
-const USUAL_COMMANDS = ["df", "whoami", "completion", "man", "version"];
+const USUAL_COMMANDS = ["csi", "df", "whoami", "completion", "man", "version"];
 
 export const EXIT_STATUS = [
   [0, "success"],

@@ -145,7 +145,7 @@ export const volumeDetach = command({
     const { exclusive } = status;
     if (status.needsAssignment === true)
       throw new EngineError("VOLUME_CONFLICT", `${name}: ${writerText(status)}`, {
-        hint: `its assignment says who writes; change that with \`cairn volume assign ${name}\``,
+        hint: "its assignment says who writes; see `cairn help volume assign`",
       });
     if (exclusive == null)
       throw new EngineError(

@@ -1,8 +1,8 @@
 /**
  * The state of a whole cluster, as `GET /overview` returns it (docs/operations.md). `cairn status`
- * and the page both show it. The page's bundle includes this file, so it imports nothing.
+ * and the page both show it. The page's bundle includes this file, so it imports no code.
  */
-import type { AnswerTo } from "../admin/table.ts";
+import type { CodingSummary } from "../s3/admin/coding-summary.ts";
 
 export type HealthState = "healthy" | "degraded" | "unavailable";
 /** A service is `unknown` if it has no known problem, but a report on it is missing. */
@@ -269,7 +269,7 @@ export type S3Overview = {
   /** Chunks without any intact copy, as found by the node that has found the most. */
   readonly lostChunks: number;
   /** What erasure coding does, or null if the node that counted runs 0.8.0. */
-  readonly coding: AnswerTo<"POST /s3/coding"> | null;
+  readonly coding: CodingSummary | null;
   /** How many more disks may be lost before some object may be unreadable. It is negative if that is so now. */
   readonly lossesSurvived: number;
   /** The number of bucket audit records that are not in the log yet. `auditWaitMs` is the age of the oldest. */

@@ -78,7 +78,7 @@ function checkUnclaimed({ name, claim }: VolumeMap, edit: MapEdit): void {
   if (claim !== undefined && changesWriters)
     throw new EngineError(
       "VOLUME_CONFLICT",
-      `only the assignment of ${name} says who may write; change it with \`cairn volume assign\``,
+      `only the assignment of ${name} says who may write; see \`cairn help volume assign\``,
     );
 }
 

@@ -34,7 +34,7 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.unreadable-chunks-pass",
     test: [RUNS, "only on a stopped node"],
-    edits: [["serving.some(({ stored, disks }) => stored.hasUsable(chunk, disks))", "true"]],
+    edits: [["isReadable(servedOf(chunk))", "true"]],
   },
   {
     name: "rehearse.lost-chunks-pass",

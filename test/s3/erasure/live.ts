@@ -1,7 +1,7 @@
 /** What the tests of erasure coding on real nodes share. */
 import { statSync } from "node:fs";
 import type { S3 } from "@aws-sdk/client-s3";
-import type { CodingSummary } from "../../../src/engine/s3/admin/coding.ts";
+import type { CodingSummary } from "../../../src/engine/s3/admin/coding-summary.ts";
 import type { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { adminGet } from "../../cluster/members.ts";
@@ -35,6 +35,8 @@ export const diskBytesOf = (cluster: Cluster, ids = cluster.ids): number =>
 export class Uploader {
   readonly sums = new Map<string, string>();
   readonly wrong: string[] = [];
+  /** The errors of the reads that failed. */
+  readonly failedReads: string[] = [];
   private isOver = false;
   private readonly running: Promise<void>;
 
@@ -78,8 +80,11 @@ export class Uploader {
         () => {},
       );
       const older = `k${count >> 1}`;
-      const read = sums.has(older) ? await bytesAt(s3, bucket, older).catch(() => null) : null;
-      if (read !== null && md5(read) !== sums.get(older)) this.wrong.push(older);
+      if (sums.has(older))
+        await bytesAt(s3, bucket, older).then(
+          (read) => md5(read) === sums.get(older) || this.wrong.push(older),
+          (error) => this.failedReads.push(`${older}: ${error}`),
+        );
       await Bun.sleep(pauseMs);
     }
   }

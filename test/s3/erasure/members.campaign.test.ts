@@ -67,6 +67,7 @@ test("a coded bucket follows its cluster from three nodes to six and back", asyn
     await settledAs(cluster, "2+1");
   }
   await uploader.stop();
+  expect(uploader.failedReads).toEqual([]);
   await cluster.stopUp();
   await cluster.start("a", "c");
   expect(await uploader.unreadableAt(sdkAt(cluster, 2, 5))).toEqual([]);

@@ -7,32 +7,14 @@ import type { Task } from "../../host/task.ts";
 import { storageClassOf } from "../api/objects/attributes.ts";
 import { readBarrier } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
-import type { ConversionPause } from "../chunks/repair/converter.ts";
 import { codingTotalsIn, layoutRulesIn } from "../metadata/chunk-table.ts";
 import { codeName, codeOf, shardCountOf } from "../metadata/codes.ts";
 import { assuredS3Format, CODING_FORMAT, s3FormatOf } from "../metadata/format.ts";
 import { codesOfClass, copyCountAmong } from "../metadata/layout.ts";
 import { isReviewDue } from "../metadata/review.ts";
 import type { S3Rows } from "../metadata/rows.ts";
+import type { CodingSummary } from "./coding-summary.ts";
 import { bucketNamed } from "./usage.ts";
-
-export type CodingSummary = {
-  readonly isStandardCoded: boolean;
-  /** The form that a large new chunk of each class gets: a code such as `4+2`, or `copies`. */
-  readonly standard: string;
-  readonly reduced: string;
-  /** The codes that protect some chunks. */
-  readonly codes: readonly Readonly<
-    Record<"dataCount" | "parityCount" | "chunks" | "bytes", number>
-  >[];
-  /** About how much more disk those chunks would take as copies. */
-  readonly savedBytes: number;
-  readonly unconverted: { readonly chunks: number; readonly bytes: number };
-  /** Whether the leader is still looking for chunks to convert. */
-  readonly isReviewing: boolean;
-  /** Why the answering node converts nothing now, or null. */
-  readonly pause: ConversionPause | null;
-};
 
 export function codingSummaryOf({ converter }: S3Node, rows: S3Rows): CodingSummary {
   const rules = layoutRulesIn(rows);

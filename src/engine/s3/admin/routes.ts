@@ -29,7 +29,8 @@ import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
 import { type SubscriberLag, subscriberLags } from "../feed/read.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
-import { type CodingSummary, codingSummaryOf } from "./coding.ts";
+import { codingSummaryOf } from "./coding.ts";
+import type { CodingSummary } from "./coding-summary.ts";
 
 /** `/s3/status` counts rows of each kind up to this many. */
 export const STATUS_ROWS_MAX = 10_000;

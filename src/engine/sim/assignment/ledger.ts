@@ -54,7 +54,7 @@ export class AssignmentLedger {
     if (run.kind !== DATA) return;
     const author = this.authors[valueAt(run.body, dataOffset(run, 0))] ?? "";
     if (run.epoch >= (this.barred.get(author) ?? Number.POSITIVE_INFINITY))
-      this.report(`V20 a write of ${author} lands, although the volume is not assigned to it`);
+      this.report(`V21 a write of ${author} lands, although the volume is not assigned to it`);
   }
 
   /** Judges a read of `USED` from a volume that was not to be formatted. */
@@ -62,10 +62,10 @@ export class AssignmentLedger {
     for (let block = 0; block < USED.count; block++) {
       const value = valueAt(data, block * BLOCK_BYTES);
       if (block < FORMAT_BLOCKS && value === 0)
-        this.report("V21 a volume that is no longer new has no file system");
+        this.report("V22 a volume that is no longer new has no file system");
       if (!predecessors.has(this.authors[value] ?? "")) continue;
       if ((values.get(block) ?? value) !== value)
-        this.report(`V20 block ${block} changes under the assigned attachment`);
+        this.report(`V21 block ${block} changes under the assigned attachment`);
       values.set(block, value);
     }
   }

@@ -137,7 +137,7 @@ export class StagingMachine {
     if (answer === "refused" && !record.isMounted) this.reboot();
     if (typeof answer === "string") return;
     if (mayFormat(answer, attachment)) {
-      if (hadUserData) ledger.report(`V21 ${attachment} formats a volume that has a user's data`);
+      if (hadUserData) ledger.report(`V22 ${attachment} formats a volume that has a user's data`);
       const client = this.connected(record);
       for (let block = 0; block < FORMAT_BLOCKS; block++)
         if (!(yield* this.succeeds(client.submit(this.writeOf(record, block))))) return;
