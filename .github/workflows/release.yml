@@ -8,6 +8,8 @@ permissions:
 env:
   # The host of a registry that takes this workflow's token, from the repository's variables.
   REGISTRY: ${{ vars.REGISTRY }}
+  # The folder sig-storage of the Kubernetes project's registry, which has the CSI sidecars.
+  SIDECAR_REGISTRY: ${{ vars.SIDECAR_REGISTRY }}
 defaults:
   run:
     shell: bash
@@ -30,7 +32,8 @@ jobs:
         run: |
           npx bun scripts/build-binary/release-files.ts dist \
             "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME" \
-            "${REGISTRY:?set this variable in the repository}/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+            "${REGISTRY:?set this variable in the repository}/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" \
+            "${SIDECAR_REGISTRY:?set this variable in the repository}"
       - uses: actions/upload-artifact@v4.6.2
         with:
           name: dist

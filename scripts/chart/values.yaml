@@ -64,6 +64,47 @@ console:
 nbd:
   enabled: false
 
+# The experimental CSI driver, with which pods claim volumes (docs/reference/csi.md).
+csi:
+  enabled: false
+  storageClass:
+    # The name of the VolumeSnapshotClass too.
+    name: cairn
+    # This needs storage.className, since Cairn cannot keep its own data on its volumes.
+    isDefault: false
+    # Kubernetes cannot change these two in an existing class.
+    reclaimPolicy: Delete
+    # Any of mirrors, writeQuorum and answer, as in `cairn volume create`.
+    parameters: {}
+  sidecars:
+    # Where these images are: the folder sig-storage of the Kubernetes project's registry, or your mirror.
+    # A release's chart names it.
+    registry: ""
+    provisioner: csi-provisioner:v6.4.1
+    resizer: csi-resizer:v2.3.1
+    snapshotter: csi-snapshotter:v8.7.1
+  # For a cluster outside this release, which then has only the driver.
+  external:
+    # Its admin ports, such as ["https://alpha:7102", "https://beta:7102"].
+    addresses: []
+    # A Secret with the key `token`, which has the grant volume:pvc-*:rw.
+    secretName: ""
+    # Its key with the cluster's authority. Empty for a public authority.
+    caKey: ca-cert.pem
+  # A Secret with the keys `tls.crt` and `tls.key`, if the admin port requires a client certificate.
+  clientTlsSecretName: ""
+  controller:
+    # For each of its containers.
+    resources:
+      requests: { cpu: 10m, memory: 64Mi }
+  node:
+    kubeletDir: /var/lib/kubelet
+    # Only pods on these machines can use volumes. The plugin tolerates every taint.
+    nodeSelector: {}
+    # Set no limit on memory: it grows with the volumes, and their disks pause if the plugin is killed.
+    resources:
+      requests: { cpu: 50m, memory: 256Mi }
+
 # Further settings of config.toml, such as {s3: {domain: s3.example.com}}. "" removes one.
 config: {}
 
@@ -107,6 +148,8 @@ networkPolicy:
   clients: [{ podSelector: {} }]
   # Who else may use the admin port, such as Prometheus.
   monitors: []
+  # For csi.enabled: the addresses from which the machines themselves reach pods, such as [10.0.0.0/24].
+  machines: []
 
 # The Service for clients. With {name: minio, s3Port: 9000}, they can go on calling minio:9000.
 service:

@@ -9,11 +9,8 @@ import { parseDuration } from "../../src/engine/base/units.ts";
 import { parsePeers } from "../../src/engine/node/join/settings.ts";
 import { releasedNode } from "../node/released-settings.ts";
 import { settle } from "../node/started-with.ts";
+import { helmTest, ofKind, parse, type Resource, render } from "./rendered-chart.ts";
 
-// biome-ignore lint/suspicious/noExplicitAny: the tests pick single fields from Kubernetes's objects
-type Resource = Record<string, any>;
-
-const helmTest = test.skipIf(Bun.which("helm") === null);
 const EVERYTHING = [
   "tokens.admin=true,console.enabled=true,nbd.enabled=true,zones.enabled=true",
   "s3.kubernetesAudience=cairn,s3.secretName=key,s3.identitiesSecretName=users,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
@@ -25,11 +22,6 @@ const EVERYTHING = [
 ].join();
 const NOTHING = "tokens.read=false,tokens.log=false,tls.auto=false";
 
-const parse = (text: string): Resource[] => (YAML.parse(text) as Resource[]).filter(Boolean);
-const render = async (values: string, release = "cairn", ...more: string[]): Promise<Resource[]> =>
-  parse(await $`helm template ${release} ${CHART} -n shop --set ${values} ${more}`.text());
-const ofKind = (all: Resource[], kind: string): Resource =>
-  all.find((each) => each["kind"] === kind)!;
 const podOf = (all: Resource[]): Resource => ofKind(all, "StatefulSet")["spec"].template;
 const nodeOf = (all: Resource[]): Resource => podOf(all)["spec"].containers[0];
 const variablesOf = (all: Resource[]): Record<string, string> =>

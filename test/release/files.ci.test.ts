@@ -36,7 +36,7 @@ async function servedRelease(hasReal = false) {
       return (await file.exists()) ? new Response(file) : new Response(null, { status: 404 });
     },
   });
-  await writeReleaseFiles(path("dist"), server.url.origin, IMAGE);
+  await writeReleaseFiles(path("dist"), server.url.origin, IMAGE, "registry.test/sidecars");
   const run = (line: string) =>
     shell(line, { folder: folder.path, env: { CAIRN_INSTALL_DIR: path("my bin") } });
   return {
@@ -78,6 +78,9 @@ releaseTest(
     const rendered =
       await $`helm template cairn ${release.path(`dist/cairn-${version}.tgz`)}`.text();
     expect(new Set(rendered.match(/image: .*/g))).toEqual(new Set([`image: "${IMAGE}"`]));
+    expect(
+      await $`helm template cairn ${release.path(`dist/cairn-${version}.tgz`)} --set csi.enabled=true`.text(),
+    ).toContain('image: "registry.test/sidecars/csi-provisioner:');
   },
   60_000,
 );

@@ -11,6 +11,11 @@ A release name that does not fit is shortened, and a hash keeps it apart from si
 {{- end -}}
 {{- end }}
 
+{{/* Not empty unless the release has only the CSI driver, for a cluster elsewhere. */}}
+{{- define "cairn.hasNodes" -}}
+{{ if not ((.Values.csi).external).addresses }}true{{ end }}
+{{- end }}
+
 {{/* The labels that select the nodes' pods. Kubernetes cannot change them later. */}}
 {{- define "cairn.labels" -}}
 app.kubernetes.io/name: cairn

@@ -1,3 +1,4 @@
+{{- if include "cairn.hasNodes" . }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -9,3 +10,4 @@ spec:
   unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels: {{- include "cairn.labels" . | nindent 6 }}
+{{- end }}

@@ -27,4 +27,17 @@ spec:
       ports:
         - port: 7102
     {{- end }}
+    {{- if (.Values.csi).enabled }}
+    - from:
+        {{- range list "access" "controller" }}
+        - podSelector:
+            matchLabels: {{- include "cairn.csiLabels" (list $ .) | nindent 14 }}
+        {{- end }}
+        # The node plugin is in its machine's network, where no selector finds it.
+        {{- range .Values.networkPolicy.machines }}
+        - ipBlock: { cidr: {{ quote . }} }
+        {{- end }}
+      ports:
+        - port: 7102
+    {{- end }}
 {{- end }}

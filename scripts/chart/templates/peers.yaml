@@ -1,4 +1,4 @@
-{{- if not .Values.plainManifest }}
+{{- if and (include "cairn.hasNodes" .) (not .Values.plainManifest) }}
 # The list of nodes is no part of the pods, so a change of their number restarts none.
 apiVersion: v1
 kind: ConfigMap

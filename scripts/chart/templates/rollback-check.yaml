@@ -1,5 +1,6 @@
+{{- if include "cairn.hasNodes" . }}
 {{- $name := include "cairn.name" . }}
-{{- $next := printf "%s-%d" $name (int .Values.nodes) -}}
+{{- $next := printf "%s-%d" $name (int .Values.nodes) }}
 # A rollback renders no template, so this Job refuses one that would stop members.
 # `helm template` prints it too, and a Job cannot be changed, so other values give it another name.
 apiVersion: batch/v1
@@ -32,3 +33,4 @@ spec:
           resources:
             requests: { cpu: 10m, memory: 16Mi }
             limits: { memory: 64Mi }
+{{- end }}

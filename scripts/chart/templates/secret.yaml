@@ -1,4 +1,4 @@
-{{- if not .Values.secretName }}
+{{- if and (include "cairn.hasNodes" .) (not .Values.secretName) }}
 {{- $name := include "cairn.secretName" . }}
 {{- $existing := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
 # Helm keeps these values across upgrades. A tool that renders without the cluster draws new ones,

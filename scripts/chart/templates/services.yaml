@@ -1,3 +1,4 @@
+{{- if include "cairn.hasNodes" . }}
 # The nodes' own names. They must resolve before a node is ready.
 apiVersion: v1
 kind: Service
@@ -52,5 +53,6 @@ spec:
     {{- range .ports }}
     - { name: {{ . }}, port: {{ get $ports . | required (printf "outside.ports has %s, which is not enabled" .) }} }
     {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}

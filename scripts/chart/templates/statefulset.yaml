@@ -1,10 +1,11 @@
+{{- if include "cairn.hasNodes" . }}
 {{- $name := include "cairn.name" . }}
 {{- $tls := .Values.tls }}
 {{- $tlsMode := include "cairn.tlsMode" . }}
 {{- $dataDirs := list }}
 {{- range .Values.dataDisks }}
 {{- $dataDirs = append $dataDirs (print "/disks/" .name) }}
-{{- end -}}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -272,3 +273,4 @@ spec:
         resources:
           requests: { storage: {{ .size }} }
     {{- end }}
+{{- end }}
