@@ -29,6 +29,7 @@ import { runInstall } from "../test/node/install/guest-run.ts";
 import { runLanes } from "../test/node/lanes-run.ts";
 import { runLeaderRestarts, runUpgrade } from "../test/node/rolling.ts";
 import { auditSpeed } from "../test/s3/audit/speed-run.ts";
+import { runErasureSpeed } from "../test/s3/erasure/speed-run.ts";
 import { feedSpeed } from "../test/s3/feed/speed-run.ts";
 import { runScale } from "../test/s3/scale-run.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
@@ -336,6 +337,13 @@ const experiments: readonly Experiment[] = [
           process.stdout.write(`${JSON.stringify(row)}\n`),
         ),
       ),
+  },
+  {
+    name: "erasure-speed",
+    description:
+      "rates, disk use, reads without a node and a rebuild beside MinIO with the same code (erasure-speed [ROUNDS] [3|6] [BINARY])",
+    run: ([rounds, nodeCount, ...others]) =>
+      outcomeOf(runErasureSpeed(Number(rounds ?? 3), Number(nodeCount ?? 3), others)),
   },
   {
     name: "publish-minio",

@@ -244,7 +244,9 @@ function notOpen(): never {
 /** Three nodes for all tests of a file. Call it once, at the top. */
 export function liveCluster(withinMs?: number): Cluster {
   const live = new Cluster();
-  beforeAll(() => live.open(), withinMs);
+  // With `NODES=5`, the tests of S3 meet shards instead of copies.
+  const nodeCount = process.env["NODES"];
+  beforeAll(() => live.open(nodeCount === undefined ? [] : ["--nodes", nodeCount]), withinMs);
   afterAll(() => live[Symbol.asyncDispose]());
   return live;
 }

@@ -56,7 +56,7 @@ export const peakMibOf = (pid: number): number =>
   Number(/^VmHWM:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1]) / 1_024;
 
 /** Returns how long each call took, and the calls a second. */
-async function repeatFor(
+export async function repeatFor(
   loadMs: number,
   clients: number,
   work: () => Promise<unknown>,

@@ -25,6 +25,15 @@ export type Server = AsyncDisposable & {
   readonly cluster: DefaultCluster | null;
 };
 
+/** A server whose nodes can fail. A node is named by its index. */
+export type FailingServer = Server & {
+  /** The folder with a node's share of the objects. */
+  dataFolderOf(node: number): string;
+  kill(node: number): Promise<void>;
+  /** Does not wait for the node. */
+  launch(node: number): void;
+};
+
 /** A subject is `THIS_BUILD`, `minio`, `garage`, or the path of another binary. */
 export function startServer(subject: string, nodeCount: number): Promise<Server> {
   if (subject === "minio") return startMinio(nodeCount);
@@ -48,15 +57,19 @@ async function startCairn(program: readonly string[], nodeCount: number): Promis
  * Each node has one drive. In a container, MinIO's nodes need an address for each other that
  * is not in 127.0.0.0/8. Run in a network namespace then, and name its address in MINIO_PEER_HOST.
  */
-async function startMinio(nodeCount: number): Promise<Server> {
+export async function startMinio(
+  nodeCount: number,
+  moreEnv: Record<string, string> = {},
+): Promise<FailingServer> {
   const bench = await UpBench.open();
   const key = { accessKey: "campaign", secretKey: "campaign-secret", region: "us-east-1" };
   const isAlone = nodeCount === 1;
   const ports = await findFreePorts(nodeCount);
   const peerHost = isAlone ? undefined : process.env["MINIO_PEER_HOST"];
   const urls = ports.map((port) => `http://127.0.0.1:${port}`);
+  const dataFolderOf = (node: number): string => join(bench.folder, `drive${node}`);
   const drives = ports.map((port, at) => {
-    const path = join(bench.folder, `drive${at}`);
+    const path = dataFolderOf(at);
     return isAlone ? path : `http://${peerHost ?? "127.0.0.1"}:${port}${path}`;
   });
   const listenHost = peerHost === undefined ? "127.0.0.1" : "";
@@ -68,17 +81,21 @@ async function startMinio(nodeCount: number): Promise<Server> {
     MINIO_UPDATE: "off",
     MINIO_BROWSER: "off",
     ...(isAlone ? {} : { MINIO_CI_CD: "on" }), // allows a cluster's drives on the root disk
+    ...moreEnv,
   };
-  const children = ports.map((port) =>
+  const spawnAt = (port: number) =>
     Bun.spawn(["minio", "server", "--quiet", "--address", `${listenHost}:${port}`, ...drives], {
       env,
       stdout: "ignore",
       stderr: "ignore",
-    }),
-  );
+    });
+  const children = ports.map(spawnAt);
+  const kill = async (node: number): Promise<void> => {
+    children[node]!.kill("SIGKILL");
+    await children[node]!.exited;
+  };
   const stop = async (): Promise<void> => {
-    for (const child of children) child.kill("SIGKILL");
-    await Promise.all(children.map(({ exited }) => exited));
+    await Promise.all(children.keys().map(kill));
     await bench[Symbol.asyncDispose]();
   };
   for (const url of urls)
@@ -89,7 +106,16 @@ async function startMinio(nodeCount: number): Promise<Server> {
     );
   const accesses = urls.map((url) => ({ ...key, url }));
   const pids = children.map(({ pid }) => pid);
-  return { accesses, folder: bench.folder, pids, cluster: null, [Symbol.asyncDispose]: stop };
+  return {
+    accesses,
+    folder: bench.folder,
+    pids,
+    cluster: null,
+    dataFolderOf,
+    kill,
+    launch: (node) => void children.splice(node, 1, spawnAt(ports[node]!)),
+    [Symbol.asyncDispose]: stop,
+  };
 }
 
 async function startGarageServer(nodeCount: number): Promise<Server> {
@@ -116,7 +142,7 @@ export const bodyOf = async (url: string, init: RequestInit): Promise<Uint8Array
 
 /** A bucket of a server. No two of its objects share a block, so that no product can store less than it is sent. */
 export class SpeedBucket {
-  private readonly gateways: readonly (readonly [string, S3Client])[];
+  private gateways: readonly (readonly [string, S3Client])[];
   private readonly sums = new Map<string, number>();
   /** The bodies that no PUT is sending, by their size. */
   private readonly spare = new Map<number, Uint8Array[]>();
@@ -140,6 +166,11 @@ export class SpeedBucket {
       (failures) => failures.every((failure) => failure === null),
     );
     return bucket;
+  }
+
+  /** Leaves the last node out of all further requests. */
+  avoidLastNode(): void {
+    this.gateways = this.gateways.slice(0, -1);
   }
 
   async put(bytes: number, number: number): Promise<void> {

@@ -8,6 +8,8 @@ import { adminGet } from "../../cluster/members.ts";
 import { bytesAt, chunkFiles, md5, randomBytes } from "../cluster.ts";
 
 export const MIB = 2 ** 20;
+/** The counter in the ID of a shard begins with the number of data shards. */
+export const SHARD_FILE = /\/[0-9a-f]{16}[234][0-9a-f]{15}$/;
 const SETTLED_MS = 240_000;
 
 type Status = { coding?: CodingSummary; underReplicated?: number };
