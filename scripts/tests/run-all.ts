@@ -23,7 +23,7 @@ const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
  * lab runs a whole Kubernetes.
  */
 const RUNS_ALONE =
-  /^test\/(limits\/\w+|faults\/zones|containers\/engines|node\/retire)\.campaign\./;
+  /^test\/(limits\/\w+|faults\/zones|containers\/(engines|csi)|node\/retire)\.campaign\./;
 /** At the lowest priority, a job would hardly move beside other busy programs. */
 const LOW_PRIORITY = ["nice", "-n", "10"];
 /** These lie below the ports of outgoing connections. */

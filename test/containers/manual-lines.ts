@@ -6,7 +6,7 @@ import { fencedBlocks } from "../../scripts/docs/pages.ts";
 const ROOT = join(import.meta.dir, "../..");
 const PROGRAM = /\b(docker|helm|kubectl) /;
 
-/** The `sh` blocks that `engines.campaign.test.ts` runs, each by words that only it has. */
+/** The `sh` blocks that `engines.campaign.test.ts` and `csi.campaign.test.ts` run, each by words that only it has. */
 export const BLOCKS = {
   build: "docker build",
   compose: "docker compose up",
@@ -19,6 +19,12 @@ export const BLOCKS = {
   backup: "backup.enabled=true",
   restore: "restore.enabled=true",
   pods: "s3.kubernetesAudience",
+  driver: "--set csi.enabled=true --wait",
+  driverAlone: "csi.external.addresses",
+  database: "POSTGRES_PASSWORD",
+  snapshot: "kubectl wait volumesnapshot",
+  restoredClaim: "dataSource",
+  deadMachine: "out-of-service",
 } as const;
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");

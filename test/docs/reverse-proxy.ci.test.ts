@@ -1,5 +1,5 @@
 /**
- * A node behind a real nginx, with the configuration of "Reverse proxies" in docs/deployment.md.
+ * A node behind a real nginx, with the configuration of docs/reference/installing.md#proxies.
  */
 
 import { expect, test } from "bun:test";
@@ -18,9 +18,9 @@ test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
     const { ready } = await bench.up("--nodes", "1", "--no-merge");
     const node = ready.nodes[0]!;
     const [admin, s3] = (await findFreePorts(2)).map((port) => `127.0.0.1:${port}`);
-    const [servers] = fencedBlocks(
-      readFileSync(join(MANUAL_ROOT, "docs/deployment.md"), "utf8"),
-      "nginx",
+    // The manual of 0.8.0 has the configuration on the second page.
+    const [servers] = ["docs/reference/installing.md", "docs/deployment.md"].flatMap((page) =>
+      fencedBlocks(readFileSync(join(MANUAL_ROOT, page), "utf8"), "nginx"),
     );
     const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     writeFileSync(

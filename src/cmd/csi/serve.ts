@@ -9,7 +9,7 @@ import { openNbdDevices } from "../../engine/client/csi/devices.ts";
 import { nodeFetcherOf, siteOf } from "../../engine/client/csi/kubernetes.ts";
 import { LINUX_MOUNTS, MOUNT_TOOLS } from "../../engine/client/csi/mounts.ts";
 import { openPluginLock, recordsIn } from "../../engine/client/csi/records.ts";
-import { openStandInDevices } from "../../engine/client/csi/stand-in.ts";
+import { openStandInDevices, STAND_IN_MOUNTS } from "../../engine/client/csi/stand-in.ts";
 import { findTool } from "../../engine/client/csi/tools.ts";
 import { controllerHandlers } from "../../engine/csi/controller.ts";
 import {
@@ -116,7 +116,7 @@ export async function serveNode(ctx: NodeContext): Promise<void> {
     fetchNode: nodeFetcherOf(account),
     site: siteOf(account),
     records: recordsIn(folder),
-    mounts: LINUX_MOUNTS,
+    mounts: options["stand-in"] ? STAND_IN_MOUNTS : LINUX_MOUNTS,
     sleep: pause,
     randomText: () => randomBytes(ATTACHMENT_BYTES).toString("hex"),
   });

@@ -9,7 +9,7 @@ import { CI_CACHE } from "../../../scripts/built-release.ts";
 import { eventually } from "../../cluster/eventually.ts";
 
 const ROOT = join(import.meta.dir, "../../..");
-const TOOLS = join(CI_CACHE, "clients-containers");
+export const LAB_TOOLS: string = join(CI_CACHE, "clients-containers");
 const PROGRAMS = ["ip", "openssl", "curl", "nsenter", "micromamba", "apt-get"];
 const WAIT_MS = 300_000;
 
@@ -35,9 +35,9 @@ export class ContainerLab {
   /** Installs what is missing, and starts a lab without an image of Cairn. */
   static async start(): Promise<ContainerLab> {
     if (!canRunLab) throw new Error(`the container lab needs ${LAB_NEEDS}`);
-    await $`${import.meta.dir}/install.sh ${TOOLS}`;
+    await $`${import.meta.dir}/install.sh ${LAB_TOOLS}`;
     // In a session of its own, it outlives a signal to this process's group, and cleans up.
-    const command = ["setsid", join(import.meta.dir, "hold.sh"), TOOLS, ROOT, process.execPath];
+    const command = ["setsid", join(import.meta.dir, "hold.sh"), LAB_TOOLS, ROOT, process.execPath];
     const holder = Bun.spawn(command, { stdin: "pipe", stderr: "inherit" });
     const { value } = await holder.stdout.getReader().read();
     if (value === undefined) throw new Error("the container lab did not start");

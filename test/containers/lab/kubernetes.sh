@@ -21,7 +21,7 @@ start_control_plane() { # PROVISIONER
   local client=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0)
   daemon etcd etcd --data-dir /run/lab/etcd
   daemon apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --service-cluster-ip-range 10.96.0.0/16 \
-    --advertise-address $WORKSTATION --bind-address $WORKSTATION --authorization-mode RBAC \
+    --advertise-address $WORKSTATION --bind-address $WORKSTATION --authorization-mode RBAC --allow-privileged \
     --tls-cert-file $CERT --tls-private-key-file $KEY --client-ca-file $CERT \
     --kubelet-client-certificate $CERT --kubelet-client-key $KEY --kubelet-preferred-address-types InternalIP \
     --service-account-key-file $KEY --service-account-signing-key-file $KEY --service-account-issuer https://lab

@@ -5,7 +5,7 @@ set -euo pipefail
 USAGE='usage: lab VERB ...     The machines of Kubernetes are m1, m2 and m3. Docker runs on the machine docker
   checkout                copy the chart, the container files and the binary from the checkout again
   image NAME [TREE]       build the image of that copy, or of another built tree, and push it
-  push NAME               give an image from Docker to every running machine, as a registry would
+  push NAME [MACHINE]     give an image from Docker to one or every running machine, as a registry would
   on MACHINE PROGRAM...   run a program there, where the Services and their names work
   halt MACHINE            cut its power
   boot MACHINE            start it again with its disk
@@ -65,7 +65,7 @@ do_push() {
   local archive machine
   archive=$(mktemp -p /run/lab)
   docker save "$1" > "$archive"
-  for machine in "${MACHINES[@]}"; do
+  for machine in ${2:-${MACHINES[*]}}; do
     [ ! -e "/run/machines/$machine/pid" ] || do_on "$machine" ctr -n k8s.io images import "$archive" > /dev/null
   done
   rm "$archive"
@@ -112,7 +112,7 @@ do_start() {
 }
 
 case ${1:-}/$# in
-  start/2 | checkout/1 | image/[23] | push/2 | halt/2 | boot/2 | on/*) "do_$1" "${@:2}" ;;
+  start/2 | checkout/1 | image/[23] | push/[23] | halt/2 | boot/2 | on/*) "do_$1" "${@:2}" ;;
   first-process/2) join_cgroups "$2" && exec unshare --cgroup "$SOURCE/machine.sh" "$2" $WORKSTATION ;;
   *) echo "$USAGE" >&2 && exit 2 ;;
 esac

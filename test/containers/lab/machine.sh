@@ -16,6 +16,10 @@ mount --rbind /run/lab run/lab
 mount -t tmpfs -o mode=755 dev dev
 mkdir dev/pts dev/shm
 for name in null zero full random urandom tty; do touch dev/$name && mount --bind /dev/$name dev/$name; done
+# The CSI driver's stand-in needs these. Loop devices are the host's, so it takes only those that are free.
+mknod dev/fuse c 10 229
+mknod dev/loop-control c 10 237
+for number in {0..63}; do mknod "dev/loop$number" b 7 "$number"; done
 mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 ln -s null dev/kmsg

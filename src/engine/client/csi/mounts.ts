@@ -25,7 +25,7 @@ export const MOUNT_TOOLS: readonly string[] = [
   "umount",
 ];
 /** The exit status of e2fsck after it has corrected all errors. */
-const CORRECTED = 1;
+export const CORRECTED = 1;
 
 /** Parses a line of /proc/self/mountinfo. A bound device file shows as the root of a mount of /dev. */
 function deviceMountIn(line: string): DeviceMount {

@@ -1,0 +1,159 @@
+/**
+ * The chart's CSI driver with a real API server, real sidecars and real kubelets, by the lines of the manual.
+ * CAIRN_CONTAINER_LAB names the `enter` of a lab that is up already, and has had `installCsiParts`.
+ */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { ContainerLab, canRunLab, LAB_NEEDS } from "./lab/container-lab.ts";
+import { installCsiParts, SERVER } from "./lab/csi-parts.ts";
+import { LabNamespace } from "./lab/namespace.ts";
+import { manualBlock, notesLines } from "./manual-lines.ts";
+
+const TEST_MS = 1_800_000;
+const IMAGE = "registry.example.com/cairn:1";
+const ON_SERVER = `--set-json 'nodeSelector={"kubernetes.io/hostname":"${SERVER}"},tolerations=[{"key":"server","operator":"Exists"}]'`;
+const NEEDS = `${LAB_NEEDS}, go, FUSE, loop devices`;
+const canRun = canRunLab && Bun.which("go") !== null;
+
+let lab: ContainerLab;
+
+beforeAll(async () => {
+  if (!canRun) return;
+  const running = process.env["CAIRN_CONTAINER_LAB"];
+  lab = running ? new ContainerLab(running) : await ContainerLab.start();
+  if (!running) await installCsiParts(lab, IMAGE);
+}, TEST_MS);
+afterAll(() => lab?.[Symbol.asyncDispose](), TEST_MS);
+
+function labTest(title: string, run: (space: LabNamespace) => Promise<void>): void {
+  test.skipIf(!canRun)(
+    `${title} (${NEEDS})`,
+    async () => {
+      await using space = await LabNamespace.create(lab);
+      await space.must(
+        `kubectl label namespace ${space.name} --overwrite pod-security.kubernetes.io/enforce=privileged`,
+      );
+      await run(space).catch(async (error: unknown) => {
+        const state = `kubectl get pods,pvc -o wide; kubectl events --types Warning | tail
+          kubectl logs -l app.kubernetes.io/name=cairn-csi --all-containers --prefix`;
+        process.stderr.write((await space.run(state)).output);
+        throw error;
+      });
+    },
+    TEST_MS,
+  );
+}
+
+const sql = (space: LabNamespace, text: string): Promise<string> =>
+  space.must(`kubectl exec db-0 -- psql -U postgres -qAt -c "${text}"`);
+const notesOf = (space: LabNamespace): Promise<string> =>
+  sql(space, "select string_agg(note, ' ' order by note) from notes");
+const machineOf = (space: LabNamespace): Promise<string> =>
+  space.must("kubectl get pod db-0 -o jsonpath='{.spec.nodeName}'");
+const gibibytesOf = async (space: LabNamespace): Promise<number> =>
+  Number(await space.must("kubectl exec db-0 -- df -BG --output=size /data | tr -dc 0-9"));
+
+async function startDatabase(space: LabNamespace): Promise<void> {
+  await space.must(manualBlock("database"));
+  await sql(space, "create table notes (note text); insert into notes values ('monday')");
+}
+
+/** Deletes the database, and sees that neither the cluster nor a machine keeps anything of it. */
+async function deleteEverything(space: LabNamespace, cairn: string): Promise<void> {
+  await space.must("kubectl delete statefulset,volumesnapshot,pvc -l '!app.kubernetes.io/name'");
+  await space.until(
+    `[ -z "$(kubectl get pv,volumesnapshotcontent | grep -v ' local ' | grep cairn)" ]`,
+  );
+  expect(await space.must(`${cairn} volume list --json`)).not.toContain("pvc-");
+  for (const machine of ["m1", "m2"]) {
+    await space.until(`[ "$(lab on ${machine} ls /run/cairn-volumes/csi)" = plugin.lock ]`);
+    expect(await space.must(`lab on ${machine} cat /proc/mounts`)).not.toContain("/dev/loop");
+  }
+  const logs = "kubectl logs -l app.kubernetes.io/name=cairn-csi --all-containers --tail -1";
+  expect((await space.must(logs)).match(/.*forbidden.*/g)).toBeNull();
+}
+
+labTest("a database's claim is made, grown, snapshotted, restored and deleted", async (space) => {
+  const cairn = "kubectl exec cairn-0 -c cairn -- cairn";
+  const light = "--set nodes=1,resources.requests.cpu=100m";
+  await space.must(`${manualBlock("driver").trim()} ${light} ${ON_SERVER}`);
+  await space.must(notesLines(await space.must("helm get notes cairn")).join("\n"));
+  await startDatabase(space);
+  expect(await space.must(`${cairn} volume list`)).toMatch(
+    new RegExp(`^pvc-.* ${space.name}/db +${await machineOf(space)}\\b`, "m"),
+  );
+  expect(await gibibytesOf(space)).toBe(1);
+
+  // The stand-in's device has its new size only once it is staged again.
+  await space.must(`kubectl patch pvc db -p '{"spec":{"resources":{"requests":{"storage":"2Gi"}}}}'
+    kubectl wait pvc db --for condition=FileSystemResizePending --timeout 2m
+    kubectl scale statefulset db --replicas 0`);
+  await space.until(`${cairn} volume list --json`, '"assignment":null');
+  await space.must(`kubectl scale statefulset db --replicas 1 && kubectl rollout status statefulset db
+    kubectl wait pvc db --for jsonpath='{.status.capacity.storage}'=2Gi --timeout 2m`);
+  expect([await gibibytesOf(space), await notesOf(space)]).toEqual([2, "monday"]);
+
+  await space.must(manualBlock("snapshot"));
+  await sql(space, "insert into notes values ('tuesday')");
+  await space.must(manualBlock("restoredClaim"));
+  expect([await gibibytesOf(space), await notesOf(space)]).toEqual([3, "monday"]);
+  await deleteEverything(space, cairn);
+
+  // An upgrade keeps the token, and each new plugin takes over from the old one.
+  const token = "kubectl get secret cairn-csi -o jsonpath='{.data.token}'";
+  const before = await space.must(token);
+  await space.must(`helm upgrade cairn scripts/chart --reuse-values --set csi.node.resources.requests.cpu=20m
+    kubectl rollout status daemonset cairn-csi-node --timeout 5m`);
+  expect(await space.must(token)).toBe(before);
+  const log = await space.until("kubectl logs daemonset/cairn-csi-node", "has registered");
+  expect(log).toContain("waiting for this machine's running plugin to end");
+  await space.must("helm uninstall cairn --wait --cascade foreground");
+});
+
+labTest("a pod leaves a machine that is cut off, whose later writes never land", async (space) => {
+  const cairn = `CAIRN_CLUSTER=${space.folder}/outside dist/cairn`;
+  await space.must(`setsid dist/cairn node run --single --dir outside --listen 10.77.0.1 --tls auto \\
+    < /dev/null > outside.log 2>&1 & echo $! > outside.pid`);
+  await using cleanup = new AsyncDisposableStack();
+  cleanup.defer(async () => void (await space.must("kill $(< outside.pid)")));
+  await space.until(`${cairn} status`);
+  await space.must(`export CAIRN_CLUSTER=$PWD/outside PATH=$PWD/dist:$PATH
+    ${manualBlock("driverAlone").trim().replace("alpha", "10.77.0.1")} ${ON_SERVER}`);
+  await startDatabase(space);
+  const old = await machineOf(space);
+  const mountOn = async (machine: string): Promise<string[]> =>
+    (await space.must(`lab on ${machine} grep -m1 globalmount /proc/mounts`)).split(" ");
+  const [, folder] = await mountOn(old);
+  // These writes overwrite a block that the file has, so they need no journal to reach the volume.
+  const write = (text: string): string =>
+    `printf %-4096s ${text} | lab on ${old} dd of=${folder}/mark bs=4096 iflag=fullblock oflag=direct conv=notrunc,fsync`;
+  await space.must(write("before-the-cut"));
+
+  await space.must(`ip link set ${old} down
+    { ${write("after-the-cut")} && echo landed || echo refused; } < /dev/null > late.log 2>&1 &`);
+  await space.must(`kubectl wait node ${old} --for condition=Ready=Unknown --timeout 3m
+    MACHINE=${old}; ${manualBlock("deadMachine")}`);
+  await space.until(
+    "kubectl get pod db-0 -o jsonpath='{.spec.nodeName}'",
+    old === "m1" ? "m2" : "m1",
+  );
+  await space.must("kubectl wait pod db-0 --for condition=Ready --timeout 5m");
+  await sql(space, "insert into notes values ('tuesday')");
+  expect(await space.must("cat late.log")).toBe("");
+
+  await space.must(`ip link set ${old} up`);
+  expect(await space.until("grep -E 'landed|refused' late.log")).toBe("refused\n");
+  await space.until(`[ "$(lab on ${old} ls /run/cairn-volumes/csi)" = plugin.lock ]`);
+  await space.must(`MACHINE=${old}; ${manualBlock("deadMachine").trim()}-`);
+
+  // Back on the old machine, everything is read from the cluster again.
+  const other = await machineOf(space);
+  await space.must(`kubectl cordon ${other} && kubectl delete pod db-0
+    kubectl wait pod db-0 --for create --for condition=Ready --timeout 5m; kubectl uncordon ${other}`);
+  expect([await machineOf(space), await notesOf(space)]).toEqual([old, "monday tuesday"]);
+  const [device] = await mountOn(old);
+  expect(
+    await space.must(`lab on ${old} grep -aoE '(before|after)-the-cut' ${device} | sort -u`),
+  ).toBe("before-the-cut");
+  await deleteEverything(space, cairn);
+  await space.must("helm uninstall cairn --wait --cascade foreground");
+});
