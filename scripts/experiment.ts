@@ -16,6 +16,7 @@ import { plansExperiment } from "../test/capture/plans-run.ts";
 import { writeReport } from "../test/compare/report.ts";
 import { runCompare } from "../test/compare/run.ts";
 import { containersExperiment } from "../test/containers/lab/experiment.ts";
+import { csiExperiment } from "../test/csi/figures-run.ts";
 import { flipExperiment } from "../test/faults/flip-experiment.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -282,6 +283,7 @@ const experiments: readonly Experiment[] = [
   ...backupExperiments(outcomeOf),
   ...labExperiments(outcomeOf),
   containersExperiment,
+  csiExperiment,
   {
     name: "arm64",
     description:

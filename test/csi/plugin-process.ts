@@ -39,9 +39,14 @@ export class PluginProcess implements AsyncDisposable {
   readonly child: Bun.Subprocess<"ignore", "pipe", "pipe">;
   output = "";
 
-  constructor(socket: string, words: string[], env: Record<string, string | undefined>) {
+  constructor(
+    socket: string,
+    words: string[],
+    env: Record<string, string | undefined>,
+    program = COMPILED,
+  ) {
     this.socket = socket;
-    const line = [...COMPILED, "csi", ...words, "--socket", socket, "--json"];
+    const line = [...program, "csi", ...words, "--socket", socket, "--json"];
     this.child = Bun.spawn(line, { env, stdin: "ignore", stderr: "pipe" });
     for (const stream of [this.child.stdout, this.child.stderr]) void this.collect(stream);
   }
