@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$1"
 exec 9< . && flock 9
 [ ! -e database.tar ] || exit 0
+# Only the compiler of queries needs these two large libraries.
 PATH=$PWD/bootstrap/usr/bin:$PATH unshare --mount mmdebstrap --mode=root --quiet --dpkgopt=force-unsafe-io \
-  --variant=essential --include=postgresql-15 --customize-hook='rm "$1"/usr/lib/*/lib{LLVM,z3}*' bookworm unfinished.tar
+  --variant=essential --include=postgresql-15 --customize-hook='rm "$1"/usr/lib/*/libLLVM* "$1"/usr/lib/*/libz3*' bookworm unfinished.tar
 mv unfinished.tar database.tar
