@@ -63,6 +63,14 @@ helmTest("the pods run commands that exist, and the sidecars' images (helm)", as
   ]);
 });
 
+helmTest("the snapshotter seeks no group snapshots, which it may not read (helm)", async () => {
+  const all = await render(ON);
+  expect(JSON.stringify(all)).not.toContain("groupsnapshot.storage.k8s.io");
+  expect(podOf(all, "controller")["spec"].containers.at(-1).args).toContain(
+    "--feature-gates=CSIVolumeGroupSnapshot=false",
+  );
+});
+
 helmTest(
   "a new node plugin starts before the old one ends, and no probe can kill it (helm)",
   async () => {

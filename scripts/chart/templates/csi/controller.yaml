@@ -5,7 +5,7 @@
 {{- $sidecarArgs := dict
   "provisioner" (list "--extra-create-metadata" "--default-fstype=ext4")
   "resizer" (list "--handle-volume-inuse-error=false")
-  "snapshotter" list }}
+  "snapshotter" (list "--feature-gates=CSIVolumeGroupSnapshot=false") }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
