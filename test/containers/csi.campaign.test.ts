@@ -11,6 +11,9 @@ import { manualBlock, notesLines } from "./manual-lines.ts";
 const TEST_MS = 1_800_000;
 const IMAGE = "registry.example.com/cairn:1";
 const ON_SERVER = `--set-json 'nodeSelector={"kubernetes.io/hostname":"${SERVER}"},tolerations=[{"key":"server","operator":"Exists"}]'`;
+const OF_DATABASE = "-l '!app.kubernetes.io/name'";
+/** A Kubernetes has room for one driver, so a test that fails removes its own too. */
+const UNINSTALL = "helm uninstall cairn --wait --cascade foreground";
 const NEEDS = `${LAB_NEEDS}, go, FUSE, loop devices`;
 const canRun = canRunLab && Bun.which("go") !== null;
 
@@ -24,7 +27,10 @@ beforeAll(async () => {
 }, TEST_MS);
 afterAll(() => lab?.[Symbol.asyncDispose](), TEST_MS);
 
-function labTest(title: string, run: (space: LabNamespace) => Promise<void>): void {
+function labTest(
+  title: string,
+  run: (space: LabNamespace, cleanup: AsyncDisposableStack) => Promise<void>,
+): void {
   test.skipIf(!canRun)(
     `${title} (${NEEDS})`,
     async () => {
@@ -32,12 +38,16 @@ function labTest(title: string, run: (space: LabNamespace) => Promise<void>): vo
       await space.must(
         `kubectl label namespace ${space.name} --overwrite pod-security.kubernetes.io/enforce=privileged`,
       );
-      await run(space).catch(async (error: unknown) => {
+      await using cleanup = new AsyncDisposableStack();
+      await run(space, cleanup).catch(async (error: unknown) => {
         const state = `kubectl get pods,pvc -o wide; kubectl events --types Warning | tail
           kubectl logs -l app.kubernetes.io/name=cairn-csi --all-containers --prefix`;
         process.stderr.write((await space.run(state)).output);
+        await space.run(`kubectl delete statefulset db --cascade foreground --timeout 2m || true
+          kubectl delete volumesnapshot,pvc ${OF_DATABASE} --timeout 1m || true; ${UNINSTALL}`);
         throw error;
       });
+      await space.must(UNINSTALL);
     },
     TEST_MS,
   );
@@ -59,7 +69,7 @@ async function startDatabase(space: LabNamespace): Promise<void> {
 
 /** Deletes the database, and sees that neither the cluster nor a machine keeps anything of it. */
 async function deleteEverything(space: LabNamespace, cairn: string): Promise<void> {
-  await space.must("kubectl delete statefulset,volumesnapshot,pvc -l '!app.kubernetes.io/name'");
+  await space.must(`kubectl delete statefulset,volumesnapshot,pvc ${OF_DATABASE}`);
   await space.until(
     `[ -z "$(kubectl get pv,volumesnapshotcontent | grep -v ' local ' | grep cairn)" ]`,
   );
@@ -106,54 +116,55 @@ labTest("a database's claim is made, grown, snapshotted, restored and deleted", 
   expect(await space.must(token)).toBe(before);
   const log = await space.until("kubectl logs daemonset/cairn-csi-node", "has registered");
   expect(log).toContain("waiting for this machine's running plugin to end");
-  await space.must("helm uninstall cairn --wait --cascade foreground");
 });
 
-labTest("a pod leaves a machine that is cut off, whose later writes never land", async (space) => {
-  const cairn = `CAIRN_CLUSTER=${space.folder}/outside dist/cairn`;
-  await space.must(`setsid dist/cairn node run --single --dir outside --listen 10.77.0.1 --tls auto \\
+labTest(
+  "a pod leaves a machine that is cut off, whose later writes never land",
+  async (space, cleanup) => {
+    const cairn = `CAIRN_CLUSTER=${space.folder}/outside dist/cairn`;
+    await space.must(`setsid dist/cairn node run --single --dir outside --listen 10.77.0.1 --tls auto \\
     < /dev/null > outside.log 2>&1 & echo $! > outside.pid`);
-  await using cleanup = new AsyncDisposableStack();
-  cleanup.defer(async () => void (await space.must("kill $(< outside.pid)")));
-  await space.until(`${cairn} status`);
-  await space.must(`export CAIRN_CLUSTER=$PWD/outside PATH=$PWD/dist:$PATH
+    cleanup.defer(async () => void (await space.must("kill $(< outside.pid)")));
+    await space.until(`${cairn} status`);
+    await space.must(`export CAIRN_CLUSTER=$PWD/outside PATH=$PWD/dist:$PATH
     ${manualBlock("driverAlone").trim().replace("alpha", "10.77.0.1")} ${ON_SERVER}`);
-  await startDatabase(space);
-  const old = await machineOf(space);
-  const mountOn = async (machine: string): Promise<string[]> =>
-    (await space.must(`lab on ${machine} grep -m1 globalmount /proc/mounts`)).split(" ");
-  const [, folder] = await mountOn(old);
-  // These writes overwrite a block that the file has, so they need no journal to reach the volume.
-  const write = (text: string): string =>
-    `printf %-4096s ${text} | lab on ${old} dd of=${folder}/mark bs=4096 iflag=fullblock oflag=direct conv=notrunc,fsync`;
-  await space.must(write("before-the-cut"));
+    await startDatabase(space);
+    const old = await machineOf(space);
+    const mountOn = async (machine: string): Promise<string[]> =>
+      (await space.must(`lab on ${machine} grep -m1 globalmount /proc/mounts`)).split(" ");
+    const [, folder] = await mountOn(old);
+    // These writes overwrite a block that the file has, so they need no journal to reach the volume.
+    const write = (text: string): string =>
+      `printf %-4096s ${text} | lab on ${old} dd of=${folder}/mark bs=4096 iflag=fullblock oflag=direct conv=notrunc,fsync`;
+    await space.must(write("before-the-cut"));
 
-  await space.must(`ip link set ${old} down
+    await space.must(`ip link set ${old} down
     { ${write("after-the-cut")} && echo landed || echo refused; } < /dev/null > late.log 2>&1 &`);
-  await space.must(`kubectl wait node ${old} --for condition=Ready=Unknown --timeout 3m
+    await space.must(`kubectl wait node ${old} --for condition=Ready=Unknown --timeout 3m
     MACHINE=${old}; ${manualBlock("deadMachine")}`);
-  await space.until(
-    "kubectl get pod db-0 -o jsonpath='{.spec.nodeName}'",
-    old === "m1" ? "m2" : "m1",
-  );
-  await space.must("kubectl wait pod db-0 --for condition=Ready --timeout 5m");
-  await sql(space, "insert into notes values ('tuesday')");
-  expect(await space.must("cat late.log")).toBe("");
+    await space.until(
+      "kubectl get pod db-0 -o jsonpath='{.spec.nodeName}'",
+      old === "m1" ? "m2" : "m1",
+    );
+    await space.must("kubectl wait pod db-0 --for condition=Ready --timeout 5m");
+    await sql(space, "insert into notes values ('tuesday')");
+    expect(await space.must("cat late.log")).toBe("");
 
-  await space.must(`ip link set ${old} up`);
-  expect(await space.until("grep -E 'landed|refused' late.log")).toBe("refused\n");
-  await space.until(`[ "$(lab on ${old} ls /run/cairn-volumes/csi)" = plugin.lock ]`);
-  await space.must(`MACHINE=${old}; ${manualBlock("deadMachine").trim()}-`);
+    await space.must(`ip link set ${old} up`);
+    expect(await space.until("grep -E 'landed|refused' late.log")).toBe("refused\n");
+    await space.until(`[ "$(lab on ${old} ls /run/cairn-volumes/csi)" = plugin.lock ]`);
+    await space.must(`MACHINE=${old}; ${manualBlock("deadMachine").trim()}-`);
 
-  // Back on the old machine, everything is read from the cluster again.
-  const other = await machineOf(space);
-  await space.must(`kubectl cordon ${other} && kubectl delete pod db-0
-    kubectl wait pod db-0 --for create --for condition=Ready --timeout 5m; kubectl uncordon ${other}`);
-  expect([await machineOf(space), await notesOf(space)]).toEqual([old, "monday tuesday"]);
-  const [device] = await mountOn(old);
-  expect(
-    await space.must(`lab on ${old} grep -aoE '(before|after)-the-cut' ${device} | sort -u`),
-  ).toBe("before-the-cut");
-  await deleteEverything(space, cairn);
-  await space.must("helm uninstall cairn --wait --cascade foreground");
-});
+    // Back on the old machine, everything is read from the cluster again.
+    const other = await machineOf(space);
+    await space.must(`kubectl cordon ${other} && kubectl delete pod db-0
+    kubectl wait pod db-0 --for create --timeout 5m
+    kubectl wait pod db-0 --for condition=Ready --timeout 5m; kubectl uncordon ${other}`);
+    expect([await machineOf(space), await notesOf(space)]).toEqual([old, "monday tuesday"]);
+    const [device] = await mountOn(old);
+    expect(
+      await space.must(`lab on ${old} grep -aoE '(before|after)-the-cut' ${device} | sort -u`),
+    ).toBe("before-the-cut");
+    await deleteEverything(space, cairn);
+  },
+);

@@ -16,7 +16,7 @@ const STAND_IN_IMAGE = `FROM cairn
 ENTRYPOINT ["sh", "-c", "[ \\"$1 $2\\" != 'csi node' ] || set -- \\"$@\\" --stand-in; exec cairn-entrypoint \\"$@\\"", "sh"]`;
 
 /** Does as much as the manual's example asks of PostgreSQL's own image. */
-const DATABASE_START = `install -d -o postgres -m 700 $PGDATA
+const DATABASE_START = `install -d -o postgres -m 700 $PGDATA /run/postgresql
 as="setpriv --reuid postgres --regid postgres --clear-groups"
 [ -e $PGDATA/PG_VERSION ] || $as initdb --data-checksums
 rm -f $PGDATA/postmaster.pid
