@@ -16,13 +16,25 @@ export type AttachOptions = {
 /** A child that has served a device or a socket, or has ended without that. */
 export type AttachChild = Omit<AttachProcess, "ready"> & { readonly isReady: Promise<boolean> };
 
+/** A machine has a process for each volume. These settings of the runtime save each about 1 MiB. */
+const LEAN_SETTINGS: Readonly<Record<string, string>> = {
+  // Code that runs only at the start is then not compiled. The default is 500.
+  BUN_JSC_thresholdForJITAfterWarmUp: "10000",
+  // So small a heap needs no helper threads.
+  BUN_JSC_numberOfGCMarkers: "1",
+};
+
 const linesOf = (stream: ReadableStream<Uint8Array>): AsyncIterable<string> =>
   createInterface({ input: Readable.from(stream) });
 
 function childEnvironment(): Record<string, string | undefined> {
   const { NOTIFY_SOCKET: _socket, ...inherited } = helperEnvironment();
-  // An orphan would keep the device's lock from the next plugin, which could never stop it.
-  return { ...inherited, BUN_FEATURE_FLAG_NO_ORPHANS: "1" };
+  return {
+    ...LEAN_SETTINGS,
+    ...inherited,
+    // An orphan would keep the device's lock from the next plugin, which could never stop it.
+    BUN_FEATURE_FLAG_NO_ORPHANS: "1",
+  };
 }
 
 export function spawnAttach({ cluster, logLine }: AttachOptions, words: string[]): AttachChild {
