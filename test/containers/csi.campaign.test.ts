@@ -60,7 +60,9 @@ const notesOf = (space: LabNamespace): Promise<string> =>
 const machineOf = (space: LabNamespace): Promise<string> =>
   space.must("kubectl get pod db-0 -o jsonpath='{.spec.nodeName}'");
 const gibibytesOf = async (space: LabNamespace): Promise<number> =>
-  Number(await space.must("kubectl exec db-0 -- df -BG --output=size /data | tr -dc 0-9"));
+  Number(
+    await space.must("kubectl exec db-0 -- df -BG --output=size /data | tail -1 | tr -dc 0-9"),
+  );
 
 async function startDatabase(space: LabNamespace): Promise<void> {
   await space.must(manualBlock("database"));
