@@ -9,8 +9,9 @@ import { join } from "node:path";
 import { authorityBundleOf, issueNodeCertificate } from "../../src/engine/node/tls/x509.ts";
 import { authoritySeedOf, validityAt } from "../../src/engine/operations/authority.ts";
 import { presentMounts } from "../../src/engine/os/mounts.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { TlsCluster } from "../node/tls/cluster.ts";
-import { callSocket, PluginProcess, sendBody } from "./plugin-process.ts";
+import { callSocket, memoryMibOf, PluginProcess, sendBody } from "./plugin-process.ts";
 import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS } from "./requests.ts";
 
 setDefaultTimeout(240_000);
@@ -190,6 +191,19 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
       [],
       expect.not.stringContaining("pvc-"),
     ]);
+  });
+
+  test("a volume's process gives back the memory of a burst of writes", async () => {
+    const burst = use("pvc-burst", RAW_BLOCKS);
+    await controller.ok("CreateVolume", claim("pvc-burst", 32, { capabilities: [RAW_BLOCKS] }));
+    await mount(m1, burst);
+    const [pid = 0] = m1.attachPids();
+    const beforeMib = memoryMibOf(pid, "Pss_Anon");
+    writeFileSync(burst.path, Buffer.alloc(16 * MIB, "data"), { flag: "r+", flush: true });
+    const addedMib = (): number => memoryMibOf(pid, "Pss_Anon") - beforeMib;
+    expect(await eventually(addedMib, (mib) => mib < 8, 90_000)).toBeLessThan(8);
+    await unmount(m1, burst);
+    await controller.ok("DeleteVolume", burst);
   });
 
   test("a second plugin waits for the first, and fails at once if the cluster refuses it", async () => {

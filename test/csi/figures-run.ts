@@ -3,11 +3,11 @@
  * memory of its node plugin. It uses stand-in devices, and three nodes with TLS.
  */
 import { randomBytes } from "node:crypto";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pause } from "../../src/engine/os/pause.ts";
 import { TlsCluster } from "../node/tls/cluster.ts";
-import { PluginProcess } from "./plugin-process.ts";
+import { memoryMibOf, PluginProcess } from "./plugin-process.ts";
 import { claim, FILE_SYSTEM, MIB } from "./requests.ts";
 
 const VOLUMES = 20;
@@ -19,17 +19,12 @@ const MEMORY_MIB_MAX = 400;
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
 
-const readProc = (pid: number, file: string): string =>
-  readFileSync(`/proc/${pid}/${file}`, "utf8");
-const pssMibOf = (pid: number): number =>
-  Number(/^Pss:\s*(\d+)/m.exec(readProc(pid, "smaps_rollup"))?.[1]) / 1_024;
-
 /** The memory of the plugin and of each `volume attach`. A real device needs no nbdfuse. */
-function memoryMibOf({ child: { pid } }: PluginProcess): number {
-  const children = readProc(pid, `task/${pid}/children`).trim().split(" ").map(Number);
-  const attached = children.filter((each) => readProc(each, "comm").trim() !== "nbdfuse");
+function totalMibOf(node: PluginProcess): number {
+  const attached = node.attachPids();
   if (attached.length !== VOLUMES) throw new Error(`the plugin has ${attached.length} children`);
-  return Math.round([pid, ...attached].reduce((sum, each) => sum + pssMibOf(each), 0));
+  const pids = [node.child.pid, ...attached];
+  return Math.round(pids.reduce((sum, pid) => sum + memoryMibOf(pid, "Pss"), 0));
 }
 
 async function startDriver(
@@ -81,12 +76,12 @@ async function measure(): Promise<Outcome> {
     timesMs.push(Math.round(performance.now() - startMs));
     paths.push(path);
   }
-  const stagedMib = memoryMibOf(node);
+  const stagedMib = totalMibOf(node);
   const data = randomBytes(WRITTEN_MIB * MIB);
   for (const path of paths) writeFileSync(join(path, "data"), data, { flush: true });
-  const writtenMib = memoryMibOf(node);
+  const writtenMib = totalMibOf(node);
   await pause(REST_MS);
-  const restedMib = memoryMibOf(node);
+  const restedMib = totalMibOf(node);
   const [medianMs = 0, longestMs = 0] = [VOLUMES / 2, VOLUMES - 1].map(
     (at) => timesMs.toSorted((one, other) => one - other)[at],
   );

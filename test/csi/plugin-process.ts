@@ -1,4 +1,5 @@
 /** A running `cairn csi` command as a child of the test, and a gRPC client for its sockets. */
+import { readFileSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
 import { GRPC_STATUS } from "../../src/engine/csi/errors.ts";
@@ -34,6 +35,15 @@ export function callSocket(socket: string, method: CsiMethod, fields: object = {
   return sendBody(socket, method, Buffer.concat([head, message]));
 }
 
+const readProc = (pid: number, file: string): string =>
+  readFileSync(`/proc/${pid}/${file}`, "utf8");
+
+/** A process's share of memory. `Pss_Anon` leaves out the pages of its program. */
+export function memoryMibOf(pid: number, field: "Pss" | "Pss_Anon"): number {
+  const [, kib] = new RegExp(`^${field}:\\s*(\\d+)`, "m").exec(readProc(pid, "smaps_rollup"))!;
+  return Number(kib) / 1_024;
+}
+
 export class PluginProcess implements AsyncDisposable {
   readonly socket: string;
   readonly child: Bun.Subprocess<"ignore", "pipe", "pipe">;
@@ -58,6 +68,13 @@ export class PluginProcess implements AsyncDisposable {
     );
     if (this.child.exitCode !== null) throw new Error(this.output);
     return this;
+  }
+
+  /** The processes of `volume attach`, in a node plugin that is at rest. */
+  attachPids(): number[] {
+    const { pid } = this.child;
+    const children = readProc(pid, `task/${pid}/children`).match(/\d+/g) ?? [];
+    return children.map(Number).filter((each) => readProc(each, "comm").trim() !== "nbdfuse");
   }
 
   call(method: CsiMethod, fields?: object): Promise<Reply> {

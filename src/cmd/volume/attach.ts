@@ -47,6 +47,7 @@ import { generalReadOnlyAdvice, readOnlyAdvice } from "./read-only-advice.ts";
 const ASK_SOON_MS = 1_000;
 const ASK_AGAIN_MS = 10_000;
 const TRIM_MS = 10_000;
+const COLLECT_BYTES_MIN = 1_024 * 1_024;
 const STOP_POLL_MS = 100;
 
 const options = [
@@ -109,6 +110,11 @@ async function watchNodes(
   };
   void watch();
   return addresses;
+}
+
+/** An idle process allocates too little to cause a full collection, and would keep a burst's buffers. */
+function returnMemory(bufferPool: BufferPool): void {
+  if (bufferPool.trim() >= COLLECT_BYTES_MIN) Bun.gc(true);
 }
 
 function unlessEngineError(error: unknown): void {
@@ -406,7 +412,7 @@ export const volumeAttach = command({
         clearInterval,
       );
       stack.adopt(
-        setInterval(() => bufferPool.trim(), TRIM_MS),
+        setInterval(() => returnMemory(bufferPool), TRIM_MS),
         clearInterval,
       );
       stack.defer(() => failover.tick(0));

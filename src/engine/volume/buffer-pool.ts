@@ -61,13 +61,15 @@ export class BufferPool {
     if (message.kind === "volume.write") for (const { body } of message.runs) this.release(body);
   }
 
-  /** Evicts the free buffers of each length that has not been requested since the last call. */
-  trim(): void {
+  /** Evicts the free buffers of each length that has not been requested since the last call. Returns their size. */
+  trim(): number {
+    const beforeBytes = this.freeBytes;
     for (const [length, free] of this.free) {
       if (this.wanted.has(length)) continue;
       this.freeBytes -= length * free.length;
       this.free.delete(length);
     }
     this.wanted.clear();
+    return beforeBytes - this.freeBytes;
   }
 }
