@@ -393,15 +393,16 @@ function s3Of(seen: ObservedCluster, s3: S3Counts, now: Date): S3Overview {
   const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs } = s3;
   const perNode = (name: MetricName): number[] =>
     nodes.flatMap(({ metrics }) => metricSum(metrics, name) ?? []);
+  // The maximum is used, not the sum, since several nodes find the same lost chunks.
+  const lostChunks = Math.max(0, ...perNode(METRICS.chunksLost));
   return {
     buckets,
     uploads,
     underReplicated,
     missingCopies: perNode(METRICS.chunkCopiesMissing).reduce((sum, each) => sum + each, 0),
-    // The maximum is used, not the sum, since several nodes find the same lost chunks.
-    lostChunks: Math.max(0, ...perNode(METRICS.chunksLost)),
+    lostChunks,
     coding: s3.coding,
-    lossesSurvived: lossesSurvivedBy(seen, s3),
+    lossesSurvived: lossesSurvivedBy(seen, { ...s3, lostChunks }),
     auditBacklog,
     auditWaitMs: Math.max(0, now.getTime() - (auditWaitsSinceMs ?? now.getTime())),
     audited: s3.audited,
@@ -479,7 +480,7 @@ function assessS3(
     add(
       "S3 has lost objects",
       `S3 has lost objects: no intact copy is left of at least ${pluralized(lostChunks, "chunk")}; \`cairn s3 scrub\` names them`,
-      "upload the objects that `cairn s3 scrub` names again, or delete them",
+      "restore the objects that `cairn s3 scrub` names with `cairn backup restore REPOSITORY --only object:BUCKET/KEY`, upload them again, or delete them",
     );
   const fix = "bring back the nodes that are down or full, then run `cairn s3 scrub`";
   if (underReplicated > 0)
@@ -524,7 +525,7 @@ function assessS3(
       ...(s3 === null ? [] : [pluralized(s3.buckets, "bucket")]),
       `${pluralized(gateways, "gateway")} serving`,
       ...codingWords(s3?.coding ?? null),
-      ...(s3?.coding?.codes.length ? [survivalText(s3.lossesSurvived)] : []),
+      ...(s3?.coding?.codes.length && lostChunks === 0 ? [survivalText(s3.lossesSurvived)] : []),
       ...(lostChunks > 0 ? ["objects lost"] : []),
       ...(auditBacklog > 0 ? [unlogged] : []),
       ...(unsent > 0 ? [`${pluralized(unsent, "change")} waiting for subscribers`] : []),

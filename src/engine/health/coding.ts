@@ -10,6 +10,7 @@ type Placed = { readonly id: string; readonly zone: string | null };
 /**
  * How many more of the nodes that store chunks may fail, so that every chunk can still be read. Any nodes may
  * share a chunk. But of three or more zones each has one copy, and no zone has more shards than their parity.
+ * A removal can leave fewer members than a code has shards, and its chunks lack the rest until they are converted.
  */
 export function readMarginOf(
   holders: readonly Placed[],
@@ -34,6 +35,9 @@ export function readMarginOf(
     marginOf(COPY_COUNT - 1, lostCopies),
     ...codes.map(({ parityCount }) =>
       marginOf(parityCount, areSpread ? lostOf(parityCount) : missing.length),
+    ),
+    ...codes.flatMap(({ dataCount, parityCount }) =>
+      holders.length < dataCount + parityCount ? holders.length - missing.length - dataCount : [],
     ),
   );
 }

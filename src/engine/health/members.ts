@@ -39,6 +39,8 @@ export type ObservedCluster = {
   readonly nodes: readonly ObservedNode[];
   /** The members of Paxos. */
   readonly voters: readonly string[];
+  /** The members without a vote. They store chunks too. */
+  readonly nonVoters: readonly string[];
   /** The members that `node remove` has marked. They get no new chunks. */
   readonly leaving: readonly string[];
   /** The members that `node role` has marked. They take no log entries. */
@@ -93,6 +95,7 @@ export function observeCluster(reports: readonly NodeReport[]): ObservedCluster 
     leader,
     nodes,
     voters: paxos?.members ?? nodes.map(({ id }) => id),
+    nonVoters: paxos?.nonVoters ?? [],
     leaving: paxos?.leaving ?? [],
     closingStorages: paxos?.closingStorages ?? [],
     brokenLinks: reached.flatMap((from) =>

@@ -6,7 +6,7 @@
 
 import type { NodeStatus } from "../admin/answers.ts";
 import { majorityAmong } from "../base/majority.ts";
-import { METRICS } from "../http/metrics.ts";
+import { METRICS, metricSum } from "../http/metrics.ts";
 import { readMarginOf } from "./coding.ts";
 import { hasNoInodes, isGaugeSet, type ObservedCluster, type ObservedNode } from "./members.ts";
 import type { ObservedVolume, Quorum, S3Overview, ServiceName } from "./overview.ts";
@@ -75,11 +75,12 @@ export function assessQuorums(
     hasS3 ? Math.min(S3_PUT_COPY_COUNT, stores.length) : 0,
     (node) => !isGaugeSet(node, METRICS.chunkStoreFull) && !hasNoInodes(node),
   );
+  const readers = chunkReadersOf(seen, s3);
   const reads = judge(
     { name: "S3", service: "s3", loss: "some objects may have no copy that can be read", grow },
     stores,
-    neededForReads(seen, s3),
-    () => true,
+    readers.sound.length - readers.margin,
+    (node) => readers.sound.includes(node),
   );
   return [
     judge(
@@ -137,24 +138,40 @@ const usableOf = (nodes: readonly ObservedNode[]): ObservedNode[] =>
   );
 
 /** The members that store chunks, and are not being removed. */
-const storesOf = ({ nodes, voters, leaving }: ObservedCluster): ObservedNode[] =>
-  nodes.filter(
-    ({ id, status }) => (voters.includes(id) || status?.paxos?.isMember) && !leaving.includes(id),
-  );
+const storesOf = ({ nodes, voters, nonVoters, leaving }: ObservedCluster): ObservedNode[] =>
+  nodes.filter(({ id }) => [...voters, ...nonVoters].includes(id) && !leaving.includes(id));
 
 type StoredCounts = Pick<S3Overview, "underReplicated" | "coding">;
 
-/** How many of the nodes that store chunks must work, so that every chunk can be read. */
-function neededForReads(seen: ObservedCluster, s3: StoredCounts | null): number {
+/** Whether a node works, but lacks some of the copies or shards for which it is listed. */
+const lacksFiles = (node: ObservedNode): boolean =>
+  isGaugeSet(node, METRICS.chunksRefilling) ||
+  (metricSum(node.metrics, METRICS.chunkCopiesMissing) ?? 0) > 0;
+
+/**
+ * The nodes whose chunks can be relied on, and how many more of them may fail so that every chunk can be read.
+ * A node that lacks files uses up the margin, but proves no loss, since each may lack those of other chunks.
+ */
+function chunkReadersOf(
+  seen: ObservedCluster,
+  s3: StoredCounts | null,
+): { readonly sound: readonly ObservedNode[]; readonly margin: number } {
   const holders = storesOf(seen);
-  const usable = usableOf(holders);
-  const missing = holders.filter((node) => !usable.includes(node));
-  return usable.length - readMarginOf(holders, missing, s3);
+  const marginWith = (sound: readonly ObservedNode[]): number => {
+    const missing = holders.filter((node) => !sound.includes(node));
+    return Math.min(sound.length - 1, readMarginOf(holders, missing, s3));
+  };
+  let sound = usableOf(holders);
+  for (const node of sound.filter(lacksFiles))
+    if (marginWith(sound) > 0) sound = sound.filter((each) => each !== node);
+  return { sound, margin: marginWith(sound) };
 }
 
-/** How many more disks may be lost before some object may be unreadable. */
-export const lossesSurvivedBy = (seen: ObservedCluster, s3: StoredCounts): number =>
-  usableOf(storesOf(seen)).length - Math.max(1, neededForReads(seen, s3));
+/** How many more disks may be lost before some object may be unreadable. It is negative if one is lost. */
+export const lossesSurvivedBy = (
+  seen: ObservedCluster,
+  s3: StoredCounts & Pick<S3Overview, "lostChunks">,
+): number => (s3.lostChunks > 0 ? -1 : chunkReadersOf(seen, s3).margin);
 
 /** The startup steps during which a node still does part of its work, and so may count towards some quorums. */
 const PARTIAL_STEPS: readonly string[] = ["secret", "quorum", "sync", "space", "replace"];

@@ -1,0 +1,95 @@
+/** What the health model says that coded objects survive. */
+import { expect, test } from "bun:test";
+import type { NodeStatus } from "../../src/engine/admin/answers.ts";
+import { type Assessment, assessInDetail } from "../../src/engine/health/assess.ts";
+import { quorumFix } from "../../src/engine/health/quorums.ts";
+import type { NodeReport } from "../../src/engine/health/reports.ts";
+import { METRICS, type MetricName } from "../../src/engine/http/metrics.ts";
+import { drainObstacles } from "../../src/engine/operations/drain-obstacles.ts";
+import { QUIET_METRICS, statusOf } from "../admin/made-up.ts";
+
+/** Each string of nodes has one letter for each. */
+type Situation = {
+  readonly code: readonly [dataCount: number, parityCount: number];
+  readonly voters: string;
+  readonly nonVoters?: string;
+  readonly down?: string;
+  /** The nodes on which a gauge is 3, or 1 if it is a flag. */
+  readonly gauges?: Partial<Record<MetricName, string>>;
+};
+
+function assess({ code, voters, nonVoters = "", down = "", gauges = {} }: Situation): Assessment {
+  const ids = [...voters, ...nonVoters];
+  const status = {
+    members: ids.map((id) => ({ id, roles: [id === "a" ? "primary" : "secondary"], admin: "" })),
+    paxos: { members: [...voters], nonVoters: [...nonVoters], silent: [...down] },
+    security: { listen: { s3: "127.0.0.1:7105" } },
+  };
+  const metricsOf = (id: string): string =>
+    Object.entries(gauges)
+      .filter(([, nodes]) => nodes?.includes(id))
+      .map(([name]) => `${name} ${name === METRICS.chunksRefilling ? 1 : 3}\n`)
+      .join("");
+  const reports = ids
+    .filter((id) => !down.includes(id))
+    .map(
+      (id): NodeReport => ({
+        ...{ id, admin: `http://${id}`, error: null, events: [], unreached: [], clock: null },
+        status: statusOf(id, status) as NodeStatus,
+        metrics: QUIET_METRICS + metricsOf(id),
+      }),
+    );
+  const coding = {
+    ...{ isStandardCoded: true, standard: "", reduced: "", savedBytes: 0, pause: null },
+    ...{ unconverted: { chunks: 0, bytes: 0 }, isReviewing: false },
+    codes: [{ dataCount: code[0], parityCount: code[1], chunks: 1, bytes: 2 ** 20 }],
+  };
+  const s3 = {
+    ...{ buckets: 1, uploads: 0, underReplicated: 0, auditBacklog: 0, auditWaitsSinceMs: null },
+    ...{ isGcHeld: false, audited: [], subscribers: [], confined: null, coding },
+  };
+  return assessInDetail({ reports, volumes: [], s3 }, new Date());
+}
+
+const THREE: Situation = { code: [2, 1], voters: "abc" };
+const SIX: Situation = { code: [4, 2], voters: "abcdef" };
+const AFTER_REMOVAL: Situation = { ...SIX, voters: "abcde", down: "e" };
+const refilling = (nodes: string) => ({ gauges: { [METRICS.chunksRefilling]: nodes } });
+
+test.each<[string, Situation, number]>([
+  ["2+1", THREE, 1],
+  ["2+1 while a disk is refilled", { ...THREE, ...refilling("c") }, 0],
+  ["2+1 while all nodes check their disks", { ...THREE, ...refilling("abc") }, 0],
+  ["2+1 with shards that failed", { ...THREE, gauges: { [METRICS.chunkCopiesMissing]: "b" } }, 0],
+  ["4+2", SIX, 2],
+  ["4+2 while a disk is refilled", { ...SIX, ...refilling("c") }, 1],
+  ["4+2 with a node down too", { ...SIX, ...refilling("c"), down: "f" }, 0],
+  ["4+2 after a removal", { ...SIX, voters: "abcde" }, 1],
+  ["4+2 after a removal with a node down", AFTER_REMOVAL, 0],
+  ["4+2 without a member that has no vote", { ...SIX, nonVoters: "gh", down: "g" }, 1],
+])("the lost disks that the weakest object survives: %s", (_, situation, count) => {
+  const { s3, quorums, services } = assess(situation).overview;
+  expect(s3?.lossesSurvived).toBe(count);
+  expect(quorums.find(({ name }) => name === "S3")?.margin).toBe(count);
+  expect(services.s3.state).not.toBe("unavailable");
+});
+
+test("no node is drained that has one of the last shards of a code", () => {
+  expect(drainObstacles(assess(AFTER_REMOVAL), "d")).toEqual([
+    "S3 needs 4 and would have 3 (e not available)",
+  ]);
+});
+
+test("a refilling node may be drained, and the advice for the margin names it", () => {
+  const health = assess({ ...THREE, ...refilling("c") });
+  expect(drainObstacles(health, "c")).toEqual([]);
+  expect(quorumFix(health.quorums.find(({ name }) => name === "S3")!)).toStartWith(
+    "fix the other findings about c",
+  );
+});
+
+test("a cluster with lost objects claims to survive nothing", () => {
+  const { s3, services } = assess({ ...THREE, gauges: { [METRICS.chunksLost]: "b" } }).overview;
+  expect(s3?.lossesSurvived).toBe(-1);
+  expect(services.s3.summary).toEndWith("erasure coding saves 0 B, objects lost");
+});
