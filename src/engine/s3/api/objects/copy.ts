@@ -146,7 +146,7 @@ function mayKeepTags(call: S3Call, { version, mayReadTags }: Original): boolean 
 function copyObject(call: S3Call): Promise<S3Response> {
   const { headers, key } = call;
   const { random } = call.services;
-  const given = attributesIn(call);
+  const asked = attributesIn(call);
   const sealer = wrappingKeyFor(call);
   const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
   const hasNewTags = replaces(call, "x-amz-tagging-directive");
@@ -163,6 +163,9 @@ function copyObject(call: S3Call): Promise<S3Response> {
       (requested ?? sealer ?? oldKey) !== null;
     if (isTarget && !isChanged)
       throw new S3Error("InvalidRequest", "A copy of an object onto itself must change something.");
+    // Clients change an object's metadata by such a copy, which must not weaken it unasked.
+    const keepsStandard = isTarget && !version.isReduced && !headers.has("x-amz-storage-class");
+    const given = keepsStandard ? { ...asked, isReduced: false } : asked;
     const name = requested ?? version.checksum?.algorithm;
     const algorithm: Algorithm | null = name === undefined ? null : parseAlgorithm(name);
     const put = {
