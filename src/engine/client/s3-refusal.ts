@@ -9,7 +9,7 @@ import { escapeLine } from "../base/text.ts";
 import { retryAfterMsOf } from "../calls/http-answer.ts";
 import { clockGapText, WRONG_CLOCK_HINT } from "../calls/request-failures.ts";
 import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
-import { leaderError, reasonOfRefusal } from "../s3/api/errors.ts";
+import { leaderError, reasonOfRefusal, type S3RefusalReason } from "../s3/api/errors.ts";
 import { HttpRefusal } from "./retry.ts";
 
 const TEXT_LENGTH_MAX = 300;
@@ -26,6 +26,10 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
 const CODES_BY_NAME: ReadonlyMap<unknown, ErrorCode> = new Map([
   ["QuotaExceeded", "S3_QUOTA"],
   ["RequestTimeout", "UNAVAILABLE"],
+]);
+const CODES_BY_REASON: ReadonlyMap<S3RefusalReason | null, ErrorCode> = new Map([
+  ["locked", "S3_LOCKED"],
+  ["unreadable", "CHUNK_UNREADABLE"],
 ]);
 
 /** What a status means in the answer to HEAD, which has no error document. */
@@ -103,7 +107,7 @@ export class S3Refusal extends HttpRefusal {
     const bare = (request.method === "HEAD" && HEAD_REASONS[status]) || `HTTP ${status}`;
     const detail = error === null ? bare : `${s3Code}: ${message}`;
     const reason = reasonOfRefusal(s3Code, message);
-    const code = CODES_BY_NAME.get(s3Code) ?? (reason === "locked" ? "S3_LOCKED" : CODES[status]);
+    const code = CODES_BY_NAME.get(s3Code) ?? CODES_BY_REASON.get(reason) ?? CODES[status];
     // The answer to a HEAD has no code, so its time must tell.
     const aheadMs = status === 403 ? Date.parse(headers.date ?? "") - Date.now() : 0;
     const skew = Math.abs(aheadMs) > SIGNATURE_SKEW_MS ? ` (${clockGapText(aheadMs)})` : "";

@@ -6,15 +6,18 @@ import type { NodeId } from "../../base/ids.ts";
 import { forEachTask, type Task } from "../../host/task.ts";
 import { chunkAt } from "../metadata/chunk-table.ts";
 import { shardPlaceOf } from "../metadata/codes.ts";
-import type { Layout } from "../metadata/layout.ts";
+import { keptOn, type Layout } from "../metadata/layout.ts";
 import { type ChunkId, rowKeys, type Shard } from "../metadata/schema.ts";
 import type { ChunkSources, S3Deps } from "./deps.ts";
 import type { Placement } from "./placement.ts";
 
 export function* locateChunk(deps: S3Deps, placement: Placement, id: ChunkId): Task<ChunkSources> {
   const row = deps.read((rows) => chunkAt(rows, id));
-  const { holders, shards } = row ?? (yield* findFreedFiles(deps, placement, id));
-  const doubted = shards.map(({ node }) => node).filter((node) => placement.isAbsent(node));
+  const listed = row ?? (yield* findFreedFiles(deps, placement, id));
+  // A removed node never answers, so waiting for it would call a loss temporary.
+  const members = deps.members();
+  const { holders, shards } = keptOn(listed, (node) => members.includes(node));
+  const doubted = shards.map(({ node }) => node).filter((node) => placement.isDown(node));
   return { holders: placement.sources(holders), shards, doubted };
 }
 

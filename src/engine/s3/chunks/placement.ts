@@ -155,11 +155,6 @@ export class Placement {
     return this.downSinceMs.has(node);
   }
 
-  /** Whether a node that a row lists is down, or no member any more. */
-  isAbsent(node: NodeId): boolean {
-    return this.isDown(node) || !this.deps.members().includes(node);
-  }
-
   isLowOnSpace(node: NodeId): boolean {
     return this.lowOnSpace.has(node);
   }

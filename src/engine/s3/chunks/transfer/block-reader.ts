@@ -72,7 +72,7 @@ export class BlockReader {
     }
     throw new EngineError(
       isUnreachable ? "UNAVAILABLE" : "CHUNK_UNREADABLE",
-      `no intact copy of block ${index} of chunk ${chunkName(id)} on ${sources.join(", ")}`,
+      `no intact copy of block ${index} of chunk ${chunkName(id)} on ${sources.join(", ") || "any member"}`,
     );
   }
 
