@@ -1,5 +1,6 @@
 /** A reduced bucket on three real nodes, with the AWS SDK and the commands. */
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { writeFileSync } from "node:fs";
 import type { S3 } from "@aws-sdk/client-s3";
 import { liveCluster } from "../../cluster/cluster.ts";
 import { must } from "../../cluster/members.ts";
@@ -85,6 +86,51 @@ test("a standard copy of a reduced object has data of its own, and an unknown cl
   expect((await live.run("s3", "bucket", "class", Bucket, "cold")).stderr).toContain(
     "expected standard or reduced",
   );
+});
+
+test("a standard object stays standard when a copy onto itself changes its metadata", async () => {
+  const change = { Bucket, CopySource: "coded/safe", MetadataDirective: "REPLACE" } as const;
+  await a.copyObject({ ...change, Key: "safe" });
+  expect(await classOf("safe")).toBeUndefined();
+  await a.copyObject({ ...change, Key: "other" });
+  expect(await classOf("other")).toBe("REDUCED_REDUNDANCY");
+  await a.copyObject({ ...change, Key: "safe", StorageClass: "REDUCED_REDUNDANCY" });
+  expect(await classOf("safe")).toBe("REDUCED_REDUNDANCY");
+  await a.deleteObject({ Bucket, Key: "other" });
+});
+
+test("a backup brings back an object whose shards are lost, and a bucket with its class", async () => {
+  const filesAt = (id: string): string[] => chunkFiles(live.path(id));
+  const body = randomBytes(3 * MIB);
+  await a.createBucket({ Bucket: "saved" });
+  await must(live, "s3", "bucket", "class", "saved", "reduced");
+  await a.putObject({ Bucket: "saved", Key: "safe", Body: "x", StorageClass: "STANDARD" });
+  await settledAs(live, "2+1");
+  const older = ["a", "b"].flatMap(filesAt);
+  await a.putObject({ Bucket: "saved", Key: "lost", Body: body });
+  await settledAs(live, "2+1");
+  await diskShare();
+  const [repository, passphrase] = [live.path("..", "backups"), live.path("..", "passphrase")];
+  writeFileSync(passphrase, "a passphrase for the test\n");
+  const backup = (verb: string, ...words: string[]): Promise<string> =>
+    must(live, "backup", verb, repository, "--passphrase-file", passphrase, ...words);
+  await backup("create", "--init");
+
+  // The damage is in the last stripe, so a download begins well.
+  for (const file of ["a", "b"].flatMap(filesAt))
+    if (!older.includes(file)) flipBit(file, 1.5 * MIB - 1_000);
+  const get = await live.run("s3", "get", "saved/lost", `${repository}.out`, "--timeout", "2s");
+  expect(get.stderr).toContain("error[CHUNK_UNREADABLE]");
+  expect(await backup("restore", "--only", "object:saved/")).toBe(
+    "restored 1 object of backup 1 to saved/, which had 1 already\n",
+  );
+  expect(md5(await bytesAt(a, "saved", "lost"))).toBe(md5(body));
+
+  await backup("restore", "--only", "bucket:saved", "--as", "again");
+  expect(await must(live, "s3", "bucket", "class", "again")).toContain("REDUCED_REDUNDANCY");
+  const { Contents = [] } = await a.listObjectsV2({ Bucket: "again" });
+  expect(Contents.map((each) => each.StorageClass)).toEqual(["REDUCED_REDUNDANCY", "STANDARD"]);
+  for (const name of ["saved", "again"]) await must(live, "s3", "rb", name, "--force", "--yes");
 });
 
 test("a damaged shard is never served, and a scrub rebuilds it", async () => {

@@ -106,6 +106,24 @@ export async function createRestoredBucket(
   return isResumed;
 }
 
+/** Gives the bucket its saved class. That changes every version, so it comes once, before the first of them. */
+export async function restoreBucketClass(
+  { bucket }: SavedBucket,
+  { cluster, name, timeoutMs, logLine }: RestoredBucket,
+): Promise<void> {
+  if (!bucket.isReduced) return;
+  const body = { bucket: name, storageClass: "REDUCED_REDUNDANCY" } as const;
+  const query = { bucket: name };
+  try {
+    const { storageClass } = await requestCluster(cluster, "GET /s3/class", timeoutMs, { query });
+    if (storageClass !== body.storageClass)
+      await requestCluster(cluster, "POST /s3/class", timeoutMs, { body });
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "USAGE") throw error;
+    logLine(`${name} gets the standard class, not the reduced one: ${error.message}`);
+  }
+}
+
 async function isUnfinished({ gateway, name }: RestoredBucket, id: string): Promise<boolean> {
   const request = { method: "GET", path: name, query: { tagging: "" } } as const;
   try {

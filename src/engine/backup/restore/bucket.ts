@@ -29,6 +29,7 @@ import {
   createRestoredBucket,
   enableObjectLock,
   type RestoredBucket,
+  restoreBucketClass,
   restoreBucketSettings,
   setVersioning,
 } from "./bucket-settings.ts";
@@ -75,6 +76,7 @@ export async function restoreBucket(
   const advance = progress("objects");
   const writer = new VersionWriter(backup, saved, { ...copy, isResumed }, advance);
   try {
+    await restoreBucketClass(saved, copy);
     for (const pass of saved.bucket.versioning === "" ? (["null"] as const) : PASSES)
       await forEachConcurrent(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key, pass));
     // Object Lock is enabled only after the copy, so that a failed restore can still be deleted.

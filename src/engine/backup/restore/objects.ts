@@ -1,9 +1,11 @@
 /**
  * Restores one object, or the objects of one folder, into a bucket of a running cluster. Each gets the
- * version that was current in the backup. An object that exists is replaced only on request.
+ * version that was current in the backup. An object that exists is replaced only on request, or if
+ * it is the saved one and the cluster has lost its data.
  */
 import { EngineError } from "../../base/errors.ts";
 import { forEachConcurrent } from "../../base/in-order.ts";
+import { isRefusedAs } from "../../client/retry.ts";
 import type { S3Client } from "../../client/s3.ts";
 import { nextRowKey } from "../../s3/metadata/rows.ts";
 import { keyParts, type ObjectVersion, objectRow, rowKeys } from "../../s3/metadata/schema.ts";
@@ -63,6 +65,26 @@ async function etagOf(client: S3Client, path: string): Promise<string | null> {
   }
 }
 
+/**
+ * Reads an object to learn whether the cluster has lost some of its data. A gateway that meets the loss
+ * during a download can only close the connection, and names the cause when the rest is requested.
+ */
+async function isLost(client: S3Client, path: string, size: number): Promise<boolean> {
+  for (let at = 0; at < size; ) {
+    const from = at;
+    try {
+      const headers = { range: `bytes=${from}-` };
+      for await (const piece of client.pieces(await client.send({ method: "GET", path, headers })))
+        at += piece.length;
+      break;
+    } catch (error) {
+      if (isRefusedAs(error, "unreadable")) return true;
+      if (!(error instanceof EngineError) || at === from) throw error;
+    }
+  }
+  return false;
+}
+
 /** Restores the objects, and logs each that it leaves out. Throws NOT_FOUND if there is none, or no bucket for them. */
 export async function restoreObjects(
   backup: OpenBackup,
@@ -92,10 +114,12 @@ export async function restoreObjects(
     version: ObjectVersion,
   ): Promise<keyof RestoredObjects> => {
     const etag = await etagOf(client, path);
-    if (etag === version.etag) return "unchanged";
-    if (etag !== null && !overwrites) return "kept";
+    const isSaved = etag === version.etag;
+    if (isSaved && !(await isLost(client, path, version.size))) return "unchanged";
+    if (etag !== null && !isSaved && !overwrites) return "kept";
     // The condition protects what another client writes meanwhile.
-    await uploader.write(client, path, version, overwrites ? {} : { "if-none-match": "*" });
+    const condition = isSaved ? { "if-match": `"${etag}"` } : { "if-none-match": "*" };
+    await uploader.write(client, path, version, overwrites ? {} : condition);
     const tags = lateTagsOf(version);
     if (tags !== null)
       await client.headersOf({
