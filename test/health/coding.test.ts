@@ -88,6 +88,15 @@ test("a refilling node may be drained, and the advice for the margin names it", 
   );
 });
 
+test("nobody is told to delete lost objects before the nodes that are down are back", () => {
+  const fixOf = (down: string): string | undefined =>
+    assess({ ...SIX, down, gauges: { [METRICS.chunksLost]: "b" } }).problems.find(
+      ({ gist }) => gist === "S3 has lost objects",
+    )?.fix;
+  expect(fixOf("")).toStartWith("restore the objects");
+  expect(fixOf("f")).toStartWith("first bring back the nodes that are down");
+});
+
 test("a cluster with lost objects claims to survive nothing", () => {
   const { s3, services } = assess({ ...THREE, gauges: { [METRICS.chunksLost]: "b" } }).overview;
   expect(s3?.lossesSurvived).toBe(-1);

@@ -29,6 +29,9 @@ import { variablesIn } from "./variables-file.ts";
 const HOLD_TEXT =
   "The log takes no entries until you run `cairn log resume`, since a newer checkpoint may have been signed.";
 
+const CHUNKS_TEXT =
+  "If another node still has its folder `chunks`, keep that in its new directory: its shards may bring objects back.";
+
 export const nodeRecover = command({
   name: "node recover",
   summary: "Restart a cluster from one survivor or a backup, after most disks are lost",
@@ -74,7 +77,8 @@ export const nodeRecover = command({
     const { plan } = recovery;
     const unseen = await inspectOthers(dir, cluster, recovery, ctx.timeoutMs);
     const loss = acceptedLossText(recovery, ctx.options["accept-loss"]);
-    const objects = loss === null ? "" : ` WARNING: ${loss}, so those objects are lost.`;
+    const objects =
+      loss === null ? "" : ` WARNING: ${loss}, so those objects are lost. ${CHUNKS_TEXT}`;
     const mirrors = mirrorNamesIn(dir);
     const volumes =
       mirrors === null

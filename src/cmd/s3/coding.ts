@@ -9,7 +9,7 @@ import { callAdminPort } from "../../engine/calls/admin-client.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { requestEach, resolveCluster, throwIfAllFailed } from "../../engine/client/cluster.ts";
 import { listedCluster } from "../../engine/client/discover.ts";
-import { CODES, codeName, shardCountOf } from "../../engine/s3/metadata/codes.ts";
+import { CODE_2_1, CODES, codeName, shardCountOf } from "../../engine/s3/metadata/codes.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { parseBucketArg, quoteIfUnsafe } from "./address.ts";
@@ -43,6 +43,12 @@ function formText(form: string): string {
   return `${form} shards, which take ${factor} times their size and survive ${pluralized(code.parityCount, "lost disk")}`;
 }
 
+/** A reduced chunk with too few blocks for a wider code gets 2+1. */
+function reducedFormText(form: string): string {
+  const isWider = CODES.some((code) => code !== CODE_2_1 && codeName(code) === form);
+  return `${formText(form)}${isWider ? "; those below 1 MiB may be 2+1, and survive 1" : ""}`;
+}
+
 function summaryText(summary: Summary, pauses: readonly string[]): string {
   const { isStandardCoded, standard, reduced, codes, savedBytes, unconverted } = summary;
   const why = isStandardCoded
@@ -52,7 +58,7 @@ function summaryText(summary: Summary, pauses: readonly string[]): string {
   const left = `${pluralized(unconverted.chunks, "chunk")} (${sizeText(unconverted.bytes)})`;
   return [
     `STANDARD: ${formText(standard)}${standard === codeName(null) ? `, ${why}` : ""}`,
-    `REDUCED_REDUNDANCY: ${formText(reduced)}`,
+    `REDUCED_REDUNDANCY: ${reducedFormText(reduced)}`,
     ...(codes.length === 0
       ? []
       : [
@@ -129,7 +135,8 @@ export const bucketClass = command({
       : requestCluster(cluster, "POST /s3/class", ctx.timeoutMs, {
           body: { bucket, storageClass },
         }));
-    const text = `${bucket}: ${answer.storageClass}, so large objects are ${formText(answer.form)}`;
+    const textOf = answer.storageClass === "STANDARD" ? formText : reducedFormText;
+    const text = `${bucket}: ${answer.storageClass}, so large objects are ${textOf(answer.form)}`;
     await ctx.answer({ bucket, ...answer }, text);
   },
 });

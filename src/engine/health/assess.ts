@@ -456,6 +456,11 @@ function secretProblems({ nodes }: ObservedCluster): Problem[] {
 export const fewCopiesText = (chunkCount: number): string =>
   `S3 has ${pluralized(chunkCount, "chunk")} with too few copies`;
 
+const ABSENT_NODES_FIRST =
+  "first bring back the nodes that are down, each with its old folder `chunks` if that is left";
+const LOST_OBJECTS_FIX =
+  "restore the objects that `cairn s3 scrub` names with `cairn backup restore REPOSITORY --only object:BUCKET/KEY`, upload them again, or delete them";
+
 const AUDIT_WAIT_MS_MAX = 60_000;
 
 function assessS3(
@@ -480,7 +485,7 @@ function assessS3(
     add(
       "S3 has lost objects",
       `S3 has lost objects: no intact copy is left of at least ${pluralized(lostChunks, "chunk")}; \`cairn s3 scrub\` names them`,
-      "restore the objects that `cairn s3 scrub` names with `cairn backup restore REPOSITORY --only object:BUCKET/KEY`, upload them again, or delete them",
+      lacksNode(seen) ? `${ABSENT_NODES_FIRST}; then ${LOST_OBJECTS_FIX}` : LOST_OBJECTS_FIX,
     );
   const fix = "bring back the nodes that are down or full, then run `cairn s3 scrub`";
   if (underReplicated > 0)

@@ -100,6 +100,9 @@ export function dataAtRiskText(
   return `${who} sure to have ${lost.join(" or ")}`;
 }
 
+const stillShortText = ({ short, shortBytes }: MemberChunkCount): string =>
+  `warning: ${chunksText(short, shortBytes)} could not be rebuilt yet; start the members that are down, and stop no other node until \`cairn status\` succeeds`;
+
 /**
  * Has the other members copy the chunks of a leaving one, for as long as that makes progress.
  * Returns what could not be done, or null. A member that is down adds no copy by staying, so its
@@ -120,7 +123,10 @@ export function* moveChunks(
     });
     const census = yield* countChunksOn(others, id);
     const { short, shortBytes, last } = census;
-    if (failing.length === 0 && last === 0 && (short === 0 || !isRunning)) return null;
+    if (failing.length === 0 && last === 0 && (short === 0 || !isRunning)) {
+      if (short > 0) others.terminal.logLine(stillShortText(census));
+      return null;
+    }
     if (short < leastCount)
       [untilMs, leastCount] = [others.monotonicMs() + others.timeoutMs, short];
     if (others.monotonicMs() >= untilMs) {
