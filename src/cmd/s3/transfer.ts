@@ -146,7 +146,7 @@ const s3Get: CommandSpec = {
     versionOption,
     ...SHARED_OPTIONS,
   ],
-  errors: S3_ERRORS,
+  errors: [...S3_ERRORS, "CHUNK_UNREADABLE"],
   examples: [
     "cairn s3 get docs/readme",
     "cairn s3 get docs/src.tar .",
