@@ -20,9 +20,11 @@ type Situation = {
 
 function assess({ code, voters, nonVoters = "", down = "", gauges = {} }: Situation): Assessment {
   const ids = [...voters, ...nonVoters];
+  // A leader reports only voters as silent.
+  const silent = [...down].filter((id) => voters.includes(id));
   const status = {
     members: ids.map((id) => ({ id, roles: [id === "a" ? "primary" : "secondary"], admin: "" })),
-    paxos: { members: [...voters], nonVoters: [...nonVoters], silent: [...down] },
+    paxos: { members: [...voters], nonVoters: [...nonVoters], silent },
     security: { listen: { s3: "127.0.0.1:7105" } },
   };
   const metricsOf = (id: string): string =>

@@ -167,11 +167,20 @@ function chunkReadersOf(
   return { sound, margin: marginWith(sound) };
 }
 
-/** How many more disks may be lost before some object may be unreadable. It is negative if one is lost. */
-export const lossesSurvivedBy = (
+/**
+ * How many more disks may be lost before some object may be unreadable. It is negative if one is lost. A node
+ * without a complete report counts as lost, since a member without a vote looks like that when it is down.
+ */
+export function lossesSurvivedBy(
   seen: ObservedCluster,
   s3: StoredCounts & Pick<S3Overview, "lostChunks">,
-): number => (s3.lostChunks > 0 ? -1 : chunkReadersOf(seen, s3).margin);
+): number {
+  if (s3.lostChunks > 0) return -1;
+  const nodes = seen.nodes.map((node) =>
+    node.gap === null ? node : { ...node, isReached: false },
+  );
+  return chunkReadersOf({ ...seen, nodes }, s3).margin;
+}
 
 /** The startup steps during which a node still does part of its work, and so may count towards some quorums. */
 const PARTIAL_STEPS: readonly string[] = ["secret", "quorum", "sync", "space", "replace"];
