@@ -3,6 +3,7 @@
  * CAIRN_CONTAINER_LAB names the `enter` of a lab that is up already, and has had `installCsiParts`.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { $ } from "bun";
 import { ContainerLab, canRunLab, LAB_NEEDS } from "./lab/container-lab.ts";
 import { installCsiParts, SERVER } from "./lab/csi-parts.ts";
 import { LabNamespace } from "./lab/namespace.ts";
@@ -64,6 +65,13 @@ const gibibytesOf = async (space: LabNamespace): Promise<number> =>
     await space.must("kubectl exec db-0 -- df -BG --output=size /data | tail -1 | tr -dc 0-9"),
   );
 
+/** Installs the driver with one node of its own, and returns the command for that cluster. */
+async function installWithNode(space: LabNamespace): Promise<string> {
+  const light = "--set nodes=1,resources.requests.cpu=100m";
+  await space.must(`${manualBlock("driver").trim()} ${light} ${ON_SERVER}`);
+  return "kubectl exec cairn-0 -c cairn -- cairn";
+}
+
 async function startDatabase(space: LabNamespace): Promise<void> {
   await space.must(manualBlock("database"));
   await sql(space, "create table notes (note text); insert into notes values ('monday')");
@@ -85,9 +93,7 @@ async function deleteEverything(space: LabNamespace, cairn: string): Promise<voi
 }
 
 labTest("a database's claim is made, grown, snapshotted, restored and deleted", async (space) => {
-  const cairn = "kubectl exec cairn-0 -c cairn -- cairn";
-  const light = "--set nodes=1,resources.requests.cpu=100m";
-  await space.must(`${manualBlock("driver").trim()} ${light} ${ON_SERVER}`);
+  const cairn = await installWithNode(space);
   await space.must(notesLines(await space.must("helm get notes cairn")).join("\n"));
   await startDatabase(space);
   expect(await space.must(`${cairn} volume list`)).toMatch(
@@ -170,3 +176,38 @@ labTest(
     await deleteEverything(space, cairn);
   },
 );
+
+labTest("raw blocks are cloned, and a claim for many writers is told why not", async (space) => {
+  const apply = (kind: string, name: string, spec: object): Promise<string> => {
+    const object = { apiVersion: "v1", kind, metadata: { name }, spec };
+    return space.must(`echo ${$.escape(JSON.stringify(object))} | kubectl apply -f -`);
+  };
+  const claim = (name: string, more: object = {}): Promise<string> =>
+    apply("PersistentVolumeClaim", name, {
+      storageClassName: "cairn",
+      volumeMode: "Block",
+      accessModes: ["ReadWriteOncePod"],
+      resources: { requests: { storage: "32Mi" } },
+      ...more,
+    });
+  async function runOn(name: string, script: string): Promise<string> {
+    const volumeDevices = [{ name, devicePath: "/dev/disk" }];
+    await apply("Pod", name, {
+      restartPolicy: "Never",
+      containers: [{ name, image: "postgres:15", command: ["sh", "-c", script], volumeDevices }],
+      volumes: [{ name, persistentVolumeClaim: { claimName: name } }],
+    });
+    await space.must(
+      `kubectl wait pod ${name} --for jsonpath='{.status.phase}'=Succeeded --timeout 5m`,
+    );
+    return await space.must(`kubectl logs ${name} && kubectl delete pod ${name} > /dev/null`);
+  }
+  const cairn = await installWithNode(space);
+  await claim("shared", { accessModes: ["ReadWriteMany"] });
+  await space.until("kubectl describe pvc shared", "serves one machine at a time");
+  await claim("first");
+  await runOn("first", "printf monday | dd of=/dev/disk conv=fsync");
+  await claim("copy", { dataSource: { kind: "PersistentVolumeClaim", name: "first" } });
+  expect(await runOn("copy", "head -c 6 /dev/disk")).toBe("monday");
+  await deleteEverything(space, cairn);
+});
