@@ -1,6 +1,7 @@
 /** What the health model says that coded objects survive. */
 import { expect, test } from "bun:test";
 import type { NodeStatus } from "../../src/engine/admin/answers.ts";
+import { nodeId } from "../../src/engine/base/ids.ts";
 import { type Assessment, assessInDetail } from "../../src/engine/health/assess.ts";
 import { quorumFix } from "../../src/engine/health/quorums.ts";
 import type { NodeReport } from "../../src/engine/health/reports.ts";
@@ -14,11 +15,14 @@ type Situation = {
   readonly voters: string;
   readonly nonVoters?: string;
   readonly down?: string;
+  /** The nodes with the shards of a chunk that lacks some. */
+  readonly incomplete?: string;
   /** The nodes on which a gauge is 3, or 1 if it is a flag. */
   readonly gauges?: Partial<Record<MetricName, string>>;
 };
 
-function assess({ code, voters, nonVoters = "", down = "", gauges = {} }: Situation): Assessment {
+function assess(situation: Situation): Assessment {
+  const { code, voters, nonVoters = "", down = "", gauges = {}, incomplete = "" } = situation;
   const ids = [...voters, ...nonVoters];
   // A leader reports only voters as silent.
   const silent = [...down].filter((id) => voters.includes(id));
@@ -46,8 +50,15 @@ function assess({ code, voters, nonVoters = "", down = "", gauges = {} }: Situat
     ...{ unconverted: { chunks: 0, bytes: 0 }, isReviewing: false },
     codes: [{ dataCount: code[0], parityCount: code[1], chunks: 1, bytes: 2 ** 20 }],
   };
+  const shards = [...incomplete].map((id, position) => ({
+    dataCount: code[0],
+    position,
+    node: nodeId(id),
+  }));
+  const layouts = shards.length === 0 ? [] : [{ holders: [], shards }];
   const s3 = {
-    ...{ buckets: 1, uploads: 0, underReplicated: 0, auditBacklog: 0, auditWaitsSinceMs: null },
+    ...{ underReplicated: layouts.length, incomplete: layouts },
+    ...{ buckets: 1, uploads: 0, auditBacklog: 0, auditWaitsSinceMs: null },
     ...{ isGcHeld: false, audited: [], subscribers: [], confined: null, coding },
   };
   return assessInDetail({ reports, volumes: [], s3 }, new Date());
@@ -68,6 +79,17 @@ test.each<[string, Situation, number]>([
   ["4+2 with a node down too", { ...SIX, ...refilling("c"), down: "f" }, 0],
   ["4+2 after a removal", { ...SIX, voters: "abcde" }, 1],
   ["4+2 after a removal with a node down", AFTER_REMOVAL, 0],
+  [
+    "4+2 that lacks the shard of a node that is down",
+    { ...SIX, incomplete: "abcde", down: "f" },
+    1,
+  ],
+  [
+    "4+2 that lacks a shard while another node is down",
+    { ...SIX, incomplete: "abcde", down: "e" },
+    0,
+  ],
+  ["4+2 whose zones have no room for two shards", { ...SIX, incomplete: "abcd" }, 0],
   ["4+2 without a member that has no vote", { ...SIX, nonVoters: "gh", down: "g" }, 1],
 ])("the lost disks that the weakest object survives: %s", (_, situation, count) => {
   const { s3, quorums, services } = assess(situation).overview;

@@ -476,6 +476,10 @@ export const s3Status = {
   confined: optional(orNull(byName(uint))),
   /** 0.8.0 omits this. */
   coding: optional(codingSummary),
+  /** Where the files are of some coded chunks that lack others. 0.8.0 omits this. */
+  incomplete: optional(
+    list({ holders: texts, shards: list({ dataCount: uint, position: uint, node: text }) }),
+  ),
   auditBacklog: optional(uint),
   auditWaitsSinceMs: optional(orNull(number)),
   audited: optional(list({ name: text, records: uint, unlogged: uint })),

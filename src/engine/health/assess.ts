@@ -81,7 +81,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
   const isS3Unknown = gathered.s3 === null;
   const s3 = gathered.s3 === null ? null : s3Of(seen, gathered.s3, time);
   const logStatus = logStatusOf(seen);
-  const quorums = assessQuorums(seen, logStatus, volumes ?? [], s3);
+  const quorums = assessQuorums(seen, logStatus, volumes ?? [], gathered.s3);
   const of = (service: ServiceName): JudgedQuorum[] =>
     quorums.filter((each) => each.service === service);
   const log = assessLog(seen, logStatus, of("log"));

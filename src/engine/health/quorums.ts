@@ -7,9 +7,11 @@
 import type { NodeStatus } from "../admin/answers.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { METRICS, metricSum } from "../http/metrics.ts";
+import { keptOn, lossesSurvived } from "../s3/metadata/layout.ts";
 import { readMarginOf } from "./coding.ts";
 import { hasNoInodes, isGaugeSet, type ObservedCluster, type ObservedNode } from "./members.ts";
 import type { ObservedVolume, Quorum, S3Overview, ServiceName } from "./overview.ts";
+import type { S3Counts } from "./reports.ts";
 
 /** The number of copies of an S3 chunk that a PUT needs (s3/chunks/placement.ts). */
 export const S3_PUT_COPY_COUNT = 2;
@@ -37,7 +39,7 @@ export function assessQuorums(
   seen: ObservedCluster,
   log: NodeStatus["log"],
   volumes: readonly ObservedVolume[],
-  s3: S3Overview | null,
+  s3: S3Counts | null,
 ): JudgedQuorum[] {
   const { nodes, voters, brokenLinks } = seen;
   if (nodes.length === 0) return [];
@@ -141,8 +143,6 @@ const usableOf = (nodes: readonly ObservedNode[]): ObservedNode[] =>
 const storesOf = ({ nodes, voters, nonVoters, leaving }: ObservedCluster): ObservedNode[] =>
   nodes.filter(({ id }) => [...voters, ...nonVoters].includes(id) && !leaving.includes(id));
 
-type StoredCounts = Pick<S3Overview, "underReplicated" | "coding">;
-
 /** Whether a node works, but lacks some of the copies or shards for which it is listed. */
 const lacksFiles = (node: ObservedNode): boolean =>
   isGaugeSet(node, METRICS.chunksRefilling) ||
@@ -154,12 +154,17 @@ const lacksFiles = (node: ObservedNode): boolean =>
  */
 function chunkReadersOf(
   seen: ObservedCluster,
-  s3: StoredCounts | null,
+  s3: S3Counts | null,
 ): { readonly sound: readonly ObservedNode[]; readonly margin: number } {
   const holders = storesOf(seen);
   const marginWith = (sound: readonly ObservedNode[]): number => {
     const missing = holders.filter((node) => !sound.includes(node));
-    return Math.min(sound.length - 1, readMarginOf(holders, missing, s3));
+    // A member that is being removed still serves its files.
+    const serving = usableOf(seen.nodes).filter((node) => !missing.includes(node));
+    const ofIncomplete = (s3?.incomplete ?? []).map((layout) =>
+      lossesSurvived(keptOn(layout, (id) => serving.some((node) => node.id === id))),
+    );
+    return Math.min(sound.length - 1, readMarginOf(holders, missing, s3), ...ofIncomplete);
   };
   let sound = usableOf(holders);
   for (const node of sound.filter(lacksFiles))
@@ -173,7 +178,7 @@ function chunkReadersOf(
  */
 export function lossesSurvivedBy(
   seen: ObservedCluster,
-  s3: StoredCounts & Pick<S3Overview, "lostChunks">,
+  s3: S3Counts & Pick<S3Overview, "lostChunks">,
 ): number {
   if (s3.lostChunks > 0) return -1;
   const nodes = seen.nodes.map((node) =>

@@ -27,9 +27,10 @@ import type { S3Node } from "../chunks/node.ts";
 import { emptyCensus, type HolderCensus } from "../chunks/repair/census.ts";
 import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
 import { type SubscriberLag, subscriberLags } from "../feed/read.ts";
+import type { Layout } from "../metadata/layout.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
-import { codingSummaryOf } from "./coding.ts";
+import { codingSummaryOf, incompleteLayoutsIn } from "./coding.ts";
 import type { CodingSummary } from "./coding-summary.ts";
 
 /** `/s3/status` counts rows of each kind up to this many. */
@@ -74,6 +75,7 @@ type Counts = RelayBacklog &
     subscribers: SubscriberLag[];
     confined: Record<string, number> | null;
     coding: CodingSummary;
+    incomplete: Layout[];
   };
 type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
   readonly id: string;
@@ -93,6 +95,7 @@ const UNCOUNTED: Record<keyof Counts, undefined> = {
   isGcHeld: undefined,
   confined: undefined,
   coding: undefined,
+  incomplete: undefined,
   audited: undefined,
   subscribers: undefined,
   auditBacklog: undefined,
@@ -210,6 +213,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     isGcHeld: rows.has(rowKeys.gcHold()),
     confined: confined && Object.fromEntries(confined),
     coding: codingSummaryOf(table, rows),
+    incomplete: incompleteLayoutsIn(rows),
     ...backlogOf(rows),
     audited: auditedBuckets(rows),
     subscribers: subscriberLags(rows),
