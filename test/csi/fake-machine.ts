@@ -22,11 +22,15 @@ export class FakeMachine {
   readonly devices = new Map<string, Device>();
   readonly processes = new Map<string, Process>();
   mounts: DeviceMount[] = [];
+  /** The copies of mounts in other containers. They last until their folder is removed. */
+  copies: DeviceMount[] = [];
   readonly targets = new Set<string>();
   /** What must never happen, and did. */
   readonly harm: string[] = [];
   startCount = 0;
   isUnreadable = false;
+  /** Whether the mounted file system has noted errors, which the check before a mount repairs. */
+  hasErrors = false;
   /** While this is set, a stopped process cannot flush, and so does not exit. */
   isCutOff = false;
   private deviceCount = 0;
@@ -93,10 +97,12 @@ export class FakeMachine {
         step("mount", () => {
           const { fileSystemBytes } = this.writable(this.volumeOf(device));
           if (this.isUnreadable || fileSystemBytes === 0) throw failure("bad superblock");
+          this.hasErrors = false;
           add(path, device, flags.includes("ro"));
         }),
       grow: (device) =>
         step("resize2fs", () => {
+          if (this.hasErrors) throw failure("permission denied");
           this.writable(this.volumeOf(device)).fileSystemBytes = this.sizeOf(device);
         }),
       bind: async ({ source, target, isBlock, isReadOnly }) => {
@@ -111,7 +117,11 @@ export class FakeMachine {
         });
       },
       unmount: (path) => step("umount", () => remove(path)),
-      removeTarget: (path) => step("remove target", () => void this.targets.delete(path)),
+      removeTarget: (path) =>
+        step("remove target", () => {
+          this.targets.delete(path);
+          this.copies = this.copies.filter(({ point }) => point !== path);
+        }),
       usage: () => step("statfs", () => ({ bytes: usage, inodes: usage })),
     };
   }
@@ -164,7 +174,8 @@ export class FakeMachine {
       if (signals.push(name) > 1) this.harm.push(`the process of ${volume} got a second signal`);
       if (isOver || this.isCutOff) return;
       const device = this.devices.get(volume);
-      if (name === "SIGTERM" && this.mounts.some((each) => each.device === device?.path)) return;
+      const isOpen = [...this.mounts, ...this.copies].some((each) => each.device === device?.path);
+      if (name === "SIGTERM" && isOpen) return;
       if (name === "SIGTERM") this.devices.delete(volume);
       exit(false);
     };

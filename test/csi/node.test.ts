@@ -1,7 +1,7 @@
 /** The guards of the CSI node plugin: formatting, fencing, publishing, and its processes. */
 import { expect, test } from "bun:test";
 import type { NodeReply } from "../../src/engine/csi/liveness.ts";
-import { claim, FILE_SYSTEM, nodeObject, RAW_BLOCKS } from "./requests.ts";
+import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS } from "./requests.ts";
 import { CsiWorld, use } from "./world.ts";
 
 const DB = use("db");
@@ -155,6 +155,28 @@ test("unstaging keeps the assignment until the last writes are flushed, and sign
   m1.processes.get("db")!.exit(false);
   await world.ok("m1", "NodeUnstageVolume", UNSTAGE);
   expect([machineOf(world), m1.startCount, world.harm]).toEqual([undefined, 2, []]);
+});
+
+test("a volume leaves a machine on which another container has copied its mounts", async () => {
+  const world = await written();
+  const { m1 } = world.machines;
+  m1.copies = [...m1.mounts];
+  await world.unmount("m1", DB);
+  expect([machineOf(world), m1.devices.size]).toEqual([undefined, 0]);
+});
+
+test("a file system with errors is checked and grown for the next pod, but never under a running one", async () => {
+  const world = await written();
+  const { m1 } = world.machines;
+  const next = { ...DB, path: "/pod/next" };
+  m1.hasErrors = true;
+  await world.ok("controller", "ControllerExpandVolume", { ...claim("db", 64), volumeId: "db" });
+  expect((await world.call("m1", "NodePublishVolume", next)).code).toBe("UNAVAILABLE");
+  expect(m1.mounts.map(({ point }) => point)).toEqual(["/stage/db", "/pod/db"]);
+  // The kubelet does not unstage a volume that the next pod is waiting for.
+  await world.ok("m1", "NodeUnpublishVolume", DB);
+  await world.ok("m1", "NodePublishVolume", next);
+  expect(m1.contentAt("/pod/next")).toEqual({ data: ["precious"], fileSystemBytes: 64 * MIB });
 });
 
 test("after a reboot a plugin clears its own assignments that have no record, and no others", async () => {

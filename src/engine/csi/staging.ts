@@ -136,11 +136,22 @@ export class VolumeStaging {
         "VOLUME_DEVICE",
         `${path} has another file system than that of ${name}`,
       );
-    if (!mounted.isReadOnly) await mounts.grow(device);
+    if (!mounted.isReadOnly) await this.grow(device, path);
     return device;
   }
 
-  private async release({ volume, attachment }: StageRecord, path: string): Promise<void> {
+  /** Linux grows no file system that has errors. If no pod uses it, it is unmounted, so that the next try checks it. */
+  private async grow(device: string, path: string): Promise<void> {
+    const { mounts } = this.deps;
+    try {
+      await mounts.grow(device);
+    } catch (error) {
+      if ((await mounts.of(device)).length === 1) await mounts.unmount(path);
+      throw error;
+    }
+  }
+
+  private async release({ volume, attachment, isBlock }: StageRecord, path: string): Promise<void> {
     const { mounts, devices, records } = this.deps;
     if ((await mounts.at(path)) !== null) await mounts.unmount(path);
     const device = devices.find(volume);
@@ -150,6 +161,9 @@ export class VolumeStaging {
         "UNAVAILABLE",
         `${volume} cannot leave its device while it is mounted at ${user.point}; delete that pod`,
       );
+    // A container that mounts the machine's root has its own copy of the mount, which keeps the device
+    // open. Linux drops such copies when their folder is removed, and the kubelet would do that too late.
+    if (!isBlock) await mounts.removeTarget(path);
     await this.supervisor.stop(volume);
     await this.clear(volume, attachment);
     await records.remove(volume);

@@ -79,6 +79,11 @@ export const csiMutants: readonly Mutant[] = [
     edits: [["csi/staging", "user !== undefined", "false"]],
   },
   {
+    name: "csi.copied-mount-strands-volume",
+    test: ["csi/node", "has copied its mounts"],
+    edits: [["csi/staging", "if («!isBlock») await mounts.removeTarget", "false"]],
+  },
+  {
     name: "csi.lost-device-restarted",
     test: ["csi/node", "unless it has lost writes"],
     edits: [["csi/supervisor", '«this.isLost» || this.goal === "leave"', "false"]],

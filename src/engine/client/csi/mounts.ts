@@ -12,8 +12,9 @@ import {
   writeFile,
 } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
 import type { CsiMounts, DeviceMount } from "../../csi/machine.ts";
-import { mountIn } from "../../os/mounts.ts";
+import { mountIn, readOrEmpty } from "../../os/mounts.ts";
 import { isFileMissing } from "../../store/os/file-system.ts";
 import { runTool } from "./tools.ts";
 
@@ -64,7 +65,20 @@ export const LINUX_MOUNTS: CsiMounts = {
     await mkdir(path, { recursive: true, mode: 0o750 });
     await runTool(["mount", "-t", "ext4", "-o", ["defaults", ...flags].join(","), device, path]);
   },
-  grow: async (device) => void (await runTool(["resize2fs", device])),
+  async grow(device) {
+    await runTool(["resize2fs", device]).catch((cause: unknown) => {
+      // resize2fs says only "Permission denied".
+      if (Number(readOrEmpty(`/sys/fs/ext4/${basename(device)}/errors_count`)) === 0) throw cause;
+      throw new EngineError(
+        "VOLUME_DEVICE",
+        `Linux does not grow ${device}, whose ext4 has errors`,
+        {
+          cause,
+          hint: "restart all pods of this claim at once, so that it is checked",
+        },
+      );
+    });
+  },
   async bind({ source, target, isBlock, isReadOnly }) {
     await mkdir(isBlock ? dirname(target) : target, { recursive: true, mode: 0o750 });
     if (isBlock) await writeFile(target, "", { flag: "a", mode: 0o600 });
