@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { authorityBundleOf, issueNodeCertificate } from "../../src/engine/node/tls/x509.ts";
 import { authoritySeedOf, validityAt } from "../../src/engine/operations/authority.ts";
 import { presentMounts } from "../../src/engine/os/mounts.ts";
-import { eventually } from "../cluster/eventually.ts";
+import { eventually, until } from "../cluster/eventually.ts";
 import { TlsCluster } from "../node/tls/cluster.ts";
 import { callSocket, memoryMibOf, PluginProcess, sendBody } from "./plugin-process.ts";
 import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS } from "./requests.ts";
@@ -143,7 +143,13 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     await mount(m1, reader);
     expect(() => writeFileSync(join(reader.path, "file"), "")).toThrow("EROFS");
     await m1.ok("NodeUnpublishVolume", reader);
+    // A container that mounts the machine's root has such copies of its mounts.
+    await using monitor = Bun.spawn(["unshare", "--mount", "sh", "-c", "echo; exec sleep 600"]);
+    await monitor.stdout.getReader().read();
+    const copies = (): string => readFileSync(`/proc/${monitor.pid}/mountinfo`, "utf8");
+    expect(copies()).toContain("staging/pvc-db");
     await unmount(m1, db);
+    expect(copies()).not.toContain("pvc-db");
 
     const source = { snapshot: { id: snapshot.snapshotId } };
     await controller.ok("CreateVolume", claim("pvc-old", 32, { source }));
@@ -224,6 +230,20 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     await m1[Symbol.asyncDispose]();
     await (await next.reports("ready")).ok("Probe");
     expect([m1.child.exitCode, readdirSync(at("registry"))]).toEqual([0, []]);
+  });
+
+  test("of two waiting plugins, one takes over from a killed one, and a signal ends the other", async () => {
+    const first = await startNode("m3").reports("ready");
+    const waiting = await Promise.all([1, 2].map(() => startNode("m3").reports("waiting")));
+    const isReady = ({ output }: PluginProcess): boolean => output.includes('"ready"');
+    first.child.kill("SIGKILL");
+    await until(() => waiting.some(isReady));
+    const other = waiting.find((each) => !isReady(each))!;
+    await other[Symbol.asyncDispose]();
+    expect([other.child.exitCode, isReady(other)]).toEqual([143, false]);
+    // The lock has outlived the child that waited for it.
+    await startNode("m3").reports("waiting");
+    await first.ok("Probe");
   });
 
   test("a cluster whose files are missing is an outage, and not a deleted volume", async () => {

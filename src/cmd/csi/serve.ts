@@ -29,8 +29,6 @@ type ControllerContext = Context<typeof controllerOptions>;
 type NodeContext = Context<typeof nodeOptions>;
 
 const TOKEN_POLL_MS = 5_000;
-/** Disks pause between two plugins, so the waiting one looks often. */
-const LOCK_POLL_MS = 20;
 /** How long a waiting plugin gives the cluster to refuse it. */
 const CHECK_MS = 2_000;
 const ATTACHMENT_BYTES = 12;
@@ -80,8 +78,8 @@ async function takeOver(
   folder: string,
   access: CsiClusterAccess,
 ): Promise<boolean> {
-  const tryLock = await openPluginLock(folder);
-  if (tryLock()) return true;
+  const lock = await openPluginLock(folder);
+  if (lock.tryTake()) return true;
   // A plugin that the cluster refuses must fail now, while the old one still serves the disks.
   const check = access.request("GET /volumes", {}).catch((error: unknown) => {
     if (!(error instanceof EngineError) || !error.row.retryable) throw error;
@@ -89,7 +87,9 @@ async function takeOver(
   await Promise.race([check, pause(CHECK_MS, ctx.signal)]);
   check.catch(() => {});
   await ctx.answer({ event: "waiting" }, "waiting for this machine's running plugin to end");
-  while (!ctx.signal.aborted && !tryLock()) await pause(LOCK_POLL_MS, ctx.signal);
+  await lock.take(ctx.signal);
+  // The token may have been replaced meanwhile.
+  await access.loadToken().catch((error) => ctx.logLine(error.message));
   return !ctx.signal.aborted;
 }
 

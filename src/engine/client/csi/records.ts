@@ -8,12 +8,15 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { flag, oneOf, parseShaped, text } from "../../base/shape.ts";
 import type { CsiRecords } from "../../csi/machine.ts";
+import { pause } from "../../os/pause.ts";
 import { replaceFile } from "../../os/replace-file.ts";
 import { fileError } from "../../os/write-file.ts";
 import { isFileMissing } from "../../store/os/file-system.ts";
 import { flock } from "../../store/os/libc.ts";
 import { VOLUME_NAME } from "../../volume/map.ts";
+import { findTool } from "./tools.ts";
 
+const LOCK_RETRY_MS = 1_000;
 const SUFFIX = ".json";
 const recordShape = {
   volume: text,
@@ -47,13 +50,31 @@ export function recordsIn(folder: string): CsiRecords {
   };
 }
 
-/** Returns a function that tries to take the folder's lock. The process keeps that until it ends. */
-export async function openPluginLock(folder: string): Promise<() => boolean> {
+/** The lock of a folder. The process keeps it until it ends. */
+export type PluginLock = {
+  tryTake(): boolean;
+  /** Waits until this process has the lock, or `until` aborts. */
+  take(until: AbortSignal): Promise<void>;
+};
+
+export async function openPluginLock(folder: string): Promise<PluginLock> {
+  let fd: number;
   try {
     await mkdir(folder, { recursive: true, mode: 0o700 });
-    const fd = openSync(join(folder, "plugin.lock"), "a", 0o600);
-    return () => flock(fd, "exclusive");
+    fd = openSync(join(folder, "plugin.lock"), "a", 0o600);
   } catch (cause) {
     throw fileError(folder, cause);
   }
+  const tool = findTool("flock");
+  const tryTake = (): boolean => flock(fd, "exclusive");
+  return {
+    tryTake,
+    async take(until) {
+      // The wait may last for months. A child does it on this descriptor, at no cost and with no delay.
+      while (!until.aborted && !tryTake()) {
+        const status = await Bun.spawn([tool, "0"], { stdin: fd, signal: until }).exited;
+        if (status !== 0) await pause(LOCK_RETRY_MS, until);
+      }
+    },
+  };
 }
