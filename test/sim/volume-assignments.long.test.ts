@@ -89,6 +89,25 @@ test("an assignment is a compare-and-swap that can be repeated, and never undone
   expect(() => assign(null, "x".repeat(129))).toThrow("1 to 128 bytes");
 });
 
+test("an assignment that is displaced before its answer is refused", () => {
+  const { cluster, world, map } = volumeWith();
+  const begin = (expected: string | null, attachment: string) =>
+    cluster.begin(b, (node) =>
+      changeAssignment(node, "v", { kind: "assign", expected, attachment, machine: "m" }, MS),
+    );
+  const writes = { kind: "volume.write", from: "*", to: "*" };
+  world.network.hold(writes);
+  const first = begin(null, "one");
+  runFor(world, MS, () => map().claim?.assignment?.attachment === "one");
+  const second = begin("one", "two");
+  runFor(world, MS, () => map().claim?.assignment?.attachment === "two");
+  expect(first).toEqual([]);
+  world.network.release(writes);
+  runFor(world, MS, () => first.length + second.length === 2);
+  expect(first).toMatchObject([{ code: "VOLUME_ASSIGNED" }]);
+  expect(second).toMatchObject([{ value: { assignment: { attachment: "two" } } }]);
+});
+
 test("only the committed answer for its own attachment says that it may format", () => {
   const answer = { isCommitted: true, isNew: true, assignment: { attachment: "one" } };
   const others = [

@@ -28,6 +28,10 @@ export const assignmentMutants: readonly Mutant[] = [
     "if («isReassigned») gateways.displace();",
     "false",
   ]),
+  tested("answers-for-successor", "displaced before its answer", [
+    "if («command.attachment !== null») checkAssigned",
+    "false",
+  ]),
   tested("swaps-blindly", "compare-and-swap", [RULES, "present !== expected", "false"]),
   tested("former-returns", "compare-and-swap", [
     RULES,

@@ -6,7 +6,13 @@ import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { flushAll, type OwnerParts, suspendedError } from "../layers/changing.ts";
 import { awaitIdleMap, swapMap } from "../owner/swap.ts";
-import { type AssignRequest, asFormatted, assignmentState, withAssignment } from "./rules.ts";
+import {
+  type AssignRequest,
+  asFormatted,
+  assignmentState,
+  checkAssigned,
+  withAssignment,
+} from "./rules.ts";
 
 export type AssignmentCommand =
   | ({ readonly kind: "assign" } & AssignRequest)
@@ -34,6 +40,8 @@ export function* commitAssignment(owner: OwnerParts, command: AssignmentCommand)
   owner.changed();
   // The next attachment must not read a write that a failover could still take back.
   yield* flushAll(owner);
+  // An attachment that was displaced meanwhile would take the answer about its successor for its own.
+  if (command.attachment !== null) checkAssigned(state.map, command.attachment);
 }
 
 function changed({ state }: OwnerParts, command: AssignmentCommand): VolumeMap {

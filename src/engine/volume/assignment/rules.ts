@@ -218,11 +218,15 @@ export function withAssignment(map: VolumeMap, request: AssignRequest, newest: S
   };
 }
 
+/** Returns the volume's claim. Throws VOLUME_ASSIGNED unless the volume is assigned to this attachment. */
+export function checkAssigned(map: VolumeMap, attachment: string): ClaimState {
+  if (map.claim?.assignment?.attachment === attachment) return map.claim;
+  throw new EngineError("VOLUME_ASSIGNED", assignmentText(map));
+}
+
 /** Returns the map of a volume that is no longer new. Throws VOLUME_ASSIGNED for another attachment. */
 export function asFormatted(map: VolumeMap, attachment: string): VolumeMap {
-  const { claim } = map;
-  if (claim === undefined || attachmentIn(map) !== attachment)
-    throw new EngineError("VOLUME_ASSIGNED", assignmentText(map));
+  const claim = checkAssigned(map, attachment);
   if (!claim.isNew) return map;
   const blankSnapshots = readySnapshots({ ...map, tree: map.tree && storableTree(map.tree) });
   return {
