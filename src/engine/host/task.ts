@@ -79,6 +79,7 @@ export class TaskScope {
 /** The scope of tasks that are never stopped. */
 const UNSCOPED = new TaskScope();
 
+/** Runs tasks side by side. None may throw, since the caller could not catch that. */
 export const allOf = <T>(tasks: readonly Task<T>[]): Task<T[]> => UNSCOPED.all(tasks);
 
 /** The callbacks of settled futures. They run in sequence and never nest. */

@@ -59,6 +59,14 @@ export const s3ErasureMutants: readonly Mutant[] = [
     "true",
   ]),
   tested("freed-shards-not-sought", "of a deleted object", ["«wasAnyCoded» ?", "false"]),
+  tested("move-makes-zone-vital", "empty position", [
+    "vitalZones(places, after).length > vitalZones(places, chunk).length",
+    "false",
+  ]),
+  tested("listed-position-first", "empty position", [
+    "countAt(shardsIn(chunk, code), a) - countAt(shardsIn(chunk, code), b)",
+    "0",
+  ]),
   tested("converts-on-full-disk", "short of space", [
     "store.isShortOfSpace || placement.isAnyCrowded",
     "false",

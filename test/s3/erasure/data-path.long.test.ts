@@ -1,10 +1,13 @@
 /** Writes, reads, repairs and conversions of coded chunks, in the simulator. */
 import { expect, test } from "bun:test";
 import { joinBytes } from "../../../src/engine/base/bytes.ts";
+import { nodeId } from "../../../src/engine/base/ids.ts";
 import { sleep } from "../../../src/engine/host/host.ts";
 import { fileOf, finishBlock } from "../../../src/engine/s3/chunks/blocks.ts";
+import { fillShards } from "../../../src/engine/s3/chunks/shard-placement.ts";
 import { chunkPath } from "../../../src/engine/s3/chunks/storage/chunks.ts";
-import { isParity, shardIdOf } from "../../../src/engine/s3/metadata/codes.ts";
+import { withShard } from "../../../src/engine/s3/metadata/chunk-table.ts";
+import { CODE_4_2, isParity, shardIdOf } from "../../../src/engine/s3/metadata/codes.ts";
 import { lossesSurvived, nodesOf } from "../../../src/engine/s3/metadata/layout.ts";
 import { choicesOf } from "../../../src/engine/sim/s3/layout-checks.ts";
 import { outcomeText } from "../../../src/engine/sim/s3/replies.ts";
@@ -199,4 +202,28 @@ test("parity that is wrong behind a right checksum is never served, and a scrub 
   ok(clients.get(shard.node, "k"));
   expect(answer(sim.scrub(shard.node))).toContain("1 damaged, 1 repaired");
   expect(cluster.chunksAt(shard.node).contentOf(file.id)).toEqual(right);
+});
+
+test("a block that no copy has intact fails a conversion, and halts no node", () => {
+  const { clients, checkers, cluster, ok, run, forms } = codedWorld(3);
+  ok(clients.put(A, "k", 4 * BLOCK));
+  for (const id of cluster.ids) checkers.damageCopy(id, checkers.chunks[0]!.id, 1);
+  ok(clients.setClass(A, true));
+  run(20_000);
+  expect(cluster.ids.filter((id) => cluster.isGateOpen(id))).toEqual([A, B, C]);
+  expect(forms()[0]).toStartWith("copies");
+});
+
+test("an empty position is filled before a listed shard is replaced, and no move makes a zone vital", () => {
+  const ids = [..."abcdefg"].map(nodeId);
+  const places = ids.map((id, at) => ({ id, zone: "xxyzwvy"[at]! }));
+  const rules = { staying: ids, places, coding: null };
+  const shards = [..."becfd"].map((id, position) => ({ dataCount: 4, position, node: nodeId(id) }));
+  const chunk = { id: "", holders: [], shards };
+  const placement = { counts: (id) => id !== "d", isDown: (id) => id === "d", order: () => ids };
+  const { added } = fillShards(placement, rules, chunk, CODE_4_2);
+  expect(added.map(({ position, node }) => `${position} ${node}`)).toEqual(["5 a", "4 g"]);
+  const [filling, moving] = added;
+  expect(withShard(rules, chunk, moving, ["d"])).toBeNull();
+  expect(withShard(rules, withShard(rules, chunk, filling, []), moving, ["d"])).not.toBeNull();
 });

@@ -4,7 +4,13 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { zoneOf } from "../../base/zones.ts";
-import { type Code, placesOfCode, shardCountOf, shardIdOf } from "../metadata/codes.ts";
+import {
+  type Code,
+  placesOfCode,
+  type ShardPlace,
+  shardCountOf,
+  shardIdOf,
+} from "../metadata/codes.ts";
 import {
   hasRoomInZone,
   isUnderReplicated,
@@ -34,9 +40,12 @@ export function fillShards(
   const counted = listed.filter((node) => placement.counts(node));
   const taken = withinZoneLimit(places, code, counted);
   const kept = shardsIn(chunk, code).filter(({ node }) => taken.includes(node));
-  const gaps = placesOfCode(code).filter(
-    ({ position }) => !kept.some((shard) => shard.position === position),
-  );
+  const countAt = (shards: readonly Shard[], { position }: ShardPlace): number =>
+    shards.filter((shard) => shard.position === position).length;
+  // Empty positions come first, since a shard that is still listed may return.
+  const gaps = placesOfCode(code)
+    .filter((place) => countAt(kept, place) === 0)
+    .sort((a, b) => countAt(shardsIn(chunk, code), a) - countAt(shardsIn(chunk, code), b));
   const added: Shard[] = [];
   // The order ignores the listed shards, so that a gap keeps its node while others are filled.
   for (const node of gaps.length === 0 ? [] : placement.order(chunk.id)) {

@@ -26,6 +26,7 @@ import {
   nodesOf,
   shardsIn,
   strongestForm,
+  vitalZones,
   withoutSurplus,
 } from "./layout.ts";
 import { NO_VALUE, type S3Rows } from "./rows.ts";
@@ -184,7 +185,7 @@ function withCopy(chunk: Chunk, node: NodeId, replaces: readonly NodeId[]): Layo
 }
 
 /** Adds a shard to a gap, or in the place of one of `replaces`. Null if its position, node or zone is taken. */
-function withShard(
+export function withShard(
   { places }: LayoutRules,
   chunk: Chunk,
   shard: ShardPlace & { readonly node: NodeId },
@@ -198,5 +199,7 @@ function withShard(
   const others = nodesOf({ holders: [], shards: siblings.filter((each) => each !== leaving) });
   if (!hasRoomInZone(places, code, others, shard.node)) return null;
   const shards = [...chunk.shards.filter((each) => each !== leaving), shard];
-  return { holders: chunk.holders, shards };
+  const after = { holders: chunk.holders, shards };
+  // While a code has an empty position, a move into a shared zone can make that zone vital.
+  return vitalZones(places, after).length > vitalZones(places, chunk).length ? null : after;
 }

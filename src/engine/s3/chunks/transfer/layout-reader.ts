@@ -6,7 +6,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { waitAtMost } from "../../../host/host.ts";
-import { allOf, type Future, spawn, type Task, whenAny } from "../../../host/task.ts";
+import { type Future, spawn, type Task, whenAll, whenAny } from "../../../host/task.ts";
 import {
   type Code,
   codeName,
@@ -62,9 +62,10 @@ export class LayoutReader {
       try {
         if (form !== null) return yield* this.readCoded(chunk, form, from, to, sources);
         const readCopy = (index: number) => this.blocks.read(chunk, index, sources.holders);
-        return to === from + 1
-          ? [yield* readCopy(from)]
-          : yield* allOf(rangeOf(from, to).map(readCopy));
+        if (to === from + 1) return [yield* readCopy(from)];
+        const reads = rangeOf(from, to).map((index) => spawn(readCopy(index)));
+        yield* whenAll(reads);
+        return reads.map((read) => read.result());
       } catch (error) {
         failure = keptFailure(failure, error);
       }
