@@ -17,6 +17,7 @@ import { writeReport } from "../test/compare/report.ts";
 import { runCompare } from "../test/compare/run.ts";
 import { containersExperiment } from "../test/containers/lab/experiment.ts";
 import { csiExperiment } from "../test/csi/figures-run.ts";
+import { runCsiGuest } from "../test/csi/guest/run.ts";
 import { flipExperiment } from "../test/faults/flip-experiment.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -284,6 +285,12 @@ const experiments: readonly Experiment[] = [
   ...labExperiments(outcomeOf),
   containersExperiment,
   csiExperiment,
+  {
+    name: "csi-guest",
+    description:
+      "the CSI driver on nbd, under a kubelet in a Debian guest; needs root, qemu, mmdebstrap, nbdcopy, Go and micromamba: csi-guest [DIR], where DIR keeps the download",
+    run: ([root]) => outcomeOf(runCsiGuest(root)),
+  },
   {
     name: "arm64",
     description:

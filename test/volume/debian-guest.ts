@@ -6,8 +6,7 @@ import { BINARY } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { tool } from "./volume-cluster.ts";
 
-const PACKAGES =
-  "systemd-sysv,udev,dbus,kmod,nbd-client,e2fsprogs,mount,libstdc++6,postgresql-15,linux-image-cloud-amd64";
+const PACKAGES = "systemd-sysv,udev,dbus,kmod,e2fsprogs,mount,libstdc++6,linux-image-cloud-amd64";
 /** Compiling and collecting are very slow under emulation. */
 const SETTINGS = Object.entries(SHORT_RUN_SETTINGS).map((each) => each.join("="));
 const GUEST_MS = 400_000;
@@ -24,6 +23,22 @@ ExecStart=sh -c 'exec <> /dev/ttyS1 >&0 2>&0; stty raw -echo; echo status=0; cat
 [Install]
 WantedBy=multi-user.target
 `,
+};
+
+const NETWORK = `ip link set lo up && ip tuntap add tap0 mode tap && ip address add 10.0.2.2/24 dev tap0 &&
+ip link set tap0 up && echo ready && exec cat`;
+
+/** Makes a network namespace in which the host is 10.0.2.2, and returns the command that enters it. */
+export async function openGuestNetwork(stack: AsyncDisposableStack): Promise<string[]> {
+  const holder = stack.use(Bun.spawn(["unshare", "--net", "sh", "-c", NETWORK], { stdin: "pipe" }));
+  if ((await holder.stdout.getReader().read()).done) throw new Error("cannot make a network");
+  return ["nsenter", `--target=${holder.pid}`, "--net"];
+}
+
+type Extras = {
+  readonly packages: string;
+  /** Changes the guest's files, which are in this folder, before its first boot. */
+  prepare?(folder: string): Promise<void>;
 };
 
 export class DebianGuest {
@@ -45,10 +60,12 @@ export class DebianGuest {
   /** `programs` are the files to copy, by their paths in the guest. */
   async install(
     programs: Record<string, string> = { "usr/local/bin/cairn": BINARY },
+    { packages, prepare }: Extras = { packages: "nbd-client,postgresql-15" },
   ): Promise<void> {
     const { root } = this;
+    const include = `--include=${PACKAGES},${packages}`;
     if (!existsSync(root))
-      await tool("mmdebstrap", "--variant=essential", `--include=${PACKAGES}`, "bookworm", root);
+      await tool("mmdebstrap", "--variant=essential", include, "bookworm", root);
     const copy = this.path("copy");
     await tool("cp", "-a", root, copy);
     for (const [path, text] of Object.entries(FILES)) writeFileSync(join(copy, path), text);
@@ -56,6 +73,7 @@ export class DebianGuest {
       await tool("install", from, join(copy, path));
     await tool("chroot", copy, "systemctl", "enable", "shell", "systemd-networkd");
     await tool("chroot", copy, "systemctl", "mask", "postgresql");
+    await prepare?.(copy);
     await tool("mkfs.ext4", "-q", "-d", copy, this.path("image"), "8G");
   }
 
@@ -97,6 +115,11 @@ export class DebianGuest {
     await this.wait("the shutdown", () => this.qemu?.exitCode === 0);
     const seconds = Math.round((performance.now() - startMs) / 1_000);
     return { seconds, log: this.read("console").slice(from) };
+  }
+
+  async cutPower(): Promise<void> {
+    this.qemu?.kill("SIGKILL");
+    await this.qemu?.exited;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -5,16 +5,13 @@
 import { deepEqual, equal, match, notEqual } from "node:assert/strict";
 import { BINARY, emptyFolder } from "../../cli/run-cairn.ts";
 import { say } from "../../lab/lab.ts";
-import { DebianGuest } from "../../volume/debian-guest.ts";
+import { DebianGuest, openGuestNetwork } from "../../volume/debian-guest.ts";
 
 const PEERS = "10.0.2.15,b=10.0.2.2,c=10.0.2.2:8101";
 /** The merge's processes would take most of the emulated CPU. */
 const FIRST_LINE = `--peers ${PEERS} --no-merge`;
 const UNIT = "/etc/systemd/system/cairn.service";
 const PID = "systemctl show -P MainPID cairn";
-
-const NETWORK = `ip link set lo up && ip tuntap add tap0 mode tap && ip address add 10.0.2.2/24 dev tap0 &&
-ip link set tap0 up && echo ready && exec cat`;
 
 /** The two ways in which the last release's manual sets a service up, with the node's directory. */
 const RECIPES = [
@@ -110,9 +107,8 @@ systemctl daemon-reload; systemctl enable --now cairn`);
 
 export async function runInstall(earlier: string, root: string | undefined): Promise<string[]> {
   await using folder = await emptyFolder();
-  await using network = Bun.spawn(["unshare", "--net", "sh", "-c", NETWORK], { stdin: "pipe" });
-  equal((await network.stdout.getReader().read()).done, false);
-  const enter = ["nsenter", `--target=${network.pid}`, "--net"];
+  await using network = new AsyncDisposableStack();
+  const enter = await openGuestNetwork(network);
   await using others = new AsyncDisposableStack();
   const startOthers = (CAIRN_SECRET: string): void => {
     for (const name of ["b", "c"]) {
