@@ -101,9 +101,10 @@ csi:
     kubeletDir: /var/lib/kubelet
     # Only pods on these machines can use volumes. The plugin tolerates every taint.
     nodeSelector: {}
-    # Set no limit on memory: it grows with the volumes, and their disks pause if the plugin is killed.
+    # For each of its two containers, of which one serves. Set no limit on memory: it grows with the
+    # volumes, and their disks pause if the plugin is killed.
     resources:
-      requests: { cpu: 50m, memory: 256Mi }
+      requests: { cpu: 50m, memory: 128Mi }
 
 # Further settings of config.toml, such as {s3: {domain: s3.example.com}}. "" removes one.
 config: {}

@@ -34,7 +34,7 @@ clusterDNS: [127.0.0.1]
 makeIPTablesUtilChains: false
 `,
   // The kubelet's and containerd's periodic work would take most of the emulated CPU from the pods.
-  "etc/systemd/system/system.slice.d/weight.conf": "[Slice]\nCPUWeight=15\n",
+  "etc/systemd/system/system.slice.d/weight.conf": "[Slice]\nCPUWeight=40\n",
   "etc/systemd/system/kubelet.service": `[Unit]
 After=containerd.service
 [Service]

@@ -16,7 +16,7 @@ controller:
 node:
   kubeletDir: /var/lib/kubelet
   resources:
-    requests: { cpu: 50m, memory: 256Mi }
+    requests: { cpu: 50m, memory: 128Mi }
 {{- end }}
 
 {{/* The labels of a part of the driver, from [ROOT, PART]. The nodes' Services and budget select none. */}}

@@ -32,9 +32,12 @@ spec:
       imagePullSecrets: {{ toJson . }}
       {{- end }}
       containers:
-        - name: cairn
-          image: {{ .Values.image | quote }}
-          imagePullPolicy: {{ .Values.imagePullPolicy }}
+        # One plugin serves, and the other takes over if that dies. A container cannot end, and so is not
+        # restarted, while one of its tools waits for a disk that nobody serves.
+        {{- range $container := list "cairn" "twin" }}
+        - name: {{ $container }}
+          image: {{ $.Values.image | quote }}
+          imagePullPolicy: {{ $.Values.imagePullPolicy }}
           securityContext: { privileged: true, runAsUser: 0, runAsGroup: 0, readOnlyRootFilesystem: true }
           args:
             - csi
@@ -47,7 +50,7 @@ spec:
             - name: MACHINE
               valueFrom:
                 fieldRef: { fieldPath: spec.nodeName }
-            {{- include "cairn.csiEnv" (list . (include "cairn.csiAuthority" .)) | nindent 12 }}
+            {{- include "cairn.csiEnv" (list $ (include "cairn.csiAuthority" $)) | nindent 12 }}
           # The usual path would leave a file in the machine's /dev.
           terminationMessagePath: /tmp/termination-log
           terminationMessagePolicy: FallbackToLogsOnError
@@ -59,6 +62,7 @@ spec:
             - { name: modules, mountPath: /lib/modules, readOnly: true }
             - { name: credentials, mountPath: /etc/cairn-csi, readOnly: true }
             - { name: tmp, mountPath: /tmp }
+        {{- end }}
       volumes:
         - name: kubelet
           hostPath: { path: {{ $node.kubeletDir }}, type: Directory }
