@@ -81,10 +81,13 @@ helmTest(
   },
 );
 
-helmTest("the node plugin has a twin, which takes over if its container cannot end (helm)", async () => {
-  const [first, ...others] = podOf(await render(ON), "node")["spec"].containers;
-  expect(others).toEqual([{ ...first, name: "twin" }]);
-});
+helmTest(
+  "the node plugin has a twin, which takes over if its container cannot end (helm)",
+  async () => {
+    const [first, ...others] = podOf(await render(ON), "node")["spec"].containers;
+    expect(others).toEqual([{ ...first, name: "twin" }]);
+  },
+);
 
 helmTest(
   "the classes take their values, and the one for snapshots needs its CRD (helm)",

@@ -122,7 +122,10 @@ labTest("a database's claim is made, grown, snapshotted, restored and deleted", 
   await space.must(`helm upgrade cairn scripts/chart --reuse-values --set csi.node.resources.requests.cpu=20m
     kubectl rollout status daemonset cairn-csi-node --timeout 5m`);
   expect(await space.must(token)).toBe(before);
-  const log = await space.until("kubectl logs daemonset/cairn-csi-node --all-containers", "has registered");
+  const log = await space.until(
+    "kubectl logs daemonset/cairn-csi-node --all-containers",
+    "has registered",
+  );
   expect(log).toContain("waiting for this machine's running plugin to end");
 });
 
