@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # The tests make mounts and network namespaces, trace system calls, and need their orphans reaped.
       options: --privileged --init
     steps:
@@ -25,7 +25,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-go@v5.5.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache-dependency-path: test/interop/**/go.sum
       - uses: mamba-org/setup-micromamba@v2.0.5
         with:

@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # As in ci.yml. Podman keeps its images in a volume, since one overlay cannot lie on another.
       # The container lab needs the host's cgroups, since the job's own hand down no controllers.
       options: --privileged --init --cgroupns=host
@@ -29,7 +29,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-go@v5.5.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache-dependency-path: test/interop/**/go.sum
       - uses: mamba-org/setup-micromamba@v2.0.5
         with:
@@ -46,7 +46,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4.4.0
         with:
-          node-version: 20
+          node-version: 26
       # A failure prints the command that repeats its seed.
       - run: npm run experiment -- new-seeds
       - if: ${{ !cancelled() }}
