@@ -35,6 +35,8 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # The tests' small C programs are C23, which the image's compiler predates.
+      - run: micromamba create -q -y -p /opt/gcc -c conda-forge gcc=16 && echo /opt/gcc/bin >> "$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run campaign
   new-seeds:

@@ -24,7 +24,7 @@ struct direction { int from, to; struct packet *first, *last; long held_bytes; d
 
 static double delay_ms, mbit, loss_percent, queue_ms;
 
-static double now_ms(void) {
+static double now_ms() {
   struct timespec now;
   clock_gettime(CLOCK_MONOTONIC, &now);
   return now.tv_sec * 1e3 + now.tv_nsec / 1e6;
@@ -32,7 +32,7 @@ static double now_ms(void) {
 
 static void read_shape(const char *path) {
   FILE *file = fopen(path, "r");
-  if (file == NULL || fscanf(file, "%lf %lf %lf %lf", &delay_ms, &mbit, &loss_percent, &queue_ms) != 4)
+  if (file == nullptr || fscanf(file, "%lf %lf %lf %lf", &delay_ms, &mbit, &loss_percent, &queue_ms) != 4)
     err(1, "%s", path);
   fclose(file);
 }
@@ -63,10 +63,10 @@ static void receive(struct direction *way, double now) {
     if (way->free_at_ms - now > queue_ms || way->held_bytes > HELD_BYTES_MAX) continue;
     if (mbit > 0) way->free_at_ms += wire_bytes(&input.header, length) * 8 / (mbit * 1e3);
     struct packet *packet = malloc(sizeof *packet + length);
-    if (packet == NULL) err(1, "malloc");
-    *packet = (struct packet){NULL, way->free_at_ms + delay_ms, length};
+    if (packet == nullptr) err(1, "malloc");
+    *packet = (struct packet){nullptr, way->free_at_ms + delay_ms, length};
     memcpy(packet->bytes, &input, length);
-    if (way->first == NULL) way->first = packet;
+    if (way->first == nullptr) way->first = packet;
     else way->last->next = packet;
     way->last = packet;
     way->held_bytes += length;
@@ -75,14 +75,14 @@ static void receive(struct direction *way, double now) {
 
 // Returns the time until the next packet is due.
 static double deliver(struct direction *way, double now) {
-  while (way->first != NULL && way->first->due_ms <= now) {
+  while (way->first != nullptr && way->first->due_ms <= now) {
     struct packet *packet = way->first;
     (void)!write(way->to, packet->bytes, packet->length); // A device that is down loses it.
     way->first = packet->next;
     way->held_bytes -= packet->length;
     free(packet);
   }
-  return way->first == NULL ? IDLE_MS : way->first->due_ms - now;
+  return way->first == nullptr ? IDLE_MS : way->first->due_ms - now;
 }
 
 int main(int count, char **words) {
@@ -104,6 +104,6 @@ int main(int count, char **words) {
       double due_in_ms = deliver(&ways[at], now);
       if (due_in_ms < wait_ms) wait_ms = due_in_ms;
     }
-    ppoll(events, 2, &(struct timespec){0, wait_ms * 1e6}, NULL);
+    ppoll(events, 2, &(struct timespec){0, wait_ms * 1e6}, nullptr);
   }
 }

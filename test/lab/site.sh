@@ -1,7 +1,7 @@
 # Turns the machines of test/docs/machines.sh into a lab. Each pair gets a link of its own, which
 # `lab link` can shape. Clients stay on the switch, which is never slowed.
 install "$LAB_SOURCE/lab.sh" bin/lab
-cc -O2 -o bin/slow-flush "$LAB_SOURCE/slow-flush.c"
+cc -std=gnu23 -O2 -o bin/slow-flush "$LAB_SOURCE/slow-flush.c"
 # The recipe's `systemctl enable --now cairn` starts the only node of its machine.
 printf '#!/bin/sh\nexec lab start "$(ls /var/lib/cairn)"\n' > bin/systemctl
 for host in alpha beta gamma; do ln bin/cairn "machines/$host.cairn"; done
@@ -11,7 +11,7 @@ if tc qdisc add dev lo root netem 2> /dev/null; then
   tc qdisc delete dev lo root
   touch machines/netem
 else
-  cc -O2 -o bin/cable "$LAB_SOURCE/cable.c"
+  cc -std=gnu23 -O2 -o bin/cable "$LAB_SOURCE/cable.c"
 fi
 
 declare -A host_of=([a]=alpha [b]=beta [c]=gamma) address_of=([a]=10.9.0.1 [b]=10.9.0.2 [c]=10.9.0.3)

@@ -22,7 +22,7 @@ enum { HELD_MAX = 4096, REREAD_MS = 100 };
 #define HOLD(call) \
   BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, call, 0, 1), BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_USER_NOTIF)
 
-static long now_ms(void) {
+static long now_ms() {
   struct timespec now;
   clock_gettime(CLOCK_MONOTONIC, &now);
   return now.tv_sec * 1000 + now.tv_nsec / 1000000;
@@ -31,7 +31,7 @@ static long now_ms(void) {
 static long read_delay_ms(const char *path) {
   long ms;
   FILE *file = fopen(path, "r");
-  if (file == NULL || fscanf(file, "%ld", &ms) != 1) err(1, "%s", path);
+  if (file == nullptr || fscanf(file, "%ld", &ms) != 1) err(1, "%s", path);
   fclose(file);
   return ms;
 }
@@ -61,7 +61,7 @@ static void hold_flushes(int listener, const char *path) {
   }
 }
 
-static int install_filter(void) {
+static int install_filter() {
   struct sock_filter rules[] = {
       BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
       HOLD(SYS_fsync), HOLD(SYS_fdatasync), HOLD(SYS_syncfs), HOLD(SYS_msync),
@@ -77,7 +77,7 @@ static int install_filter(void) {
 static void start_holder(int channel, const char *path) {
   pid_t program = getpid();
   if (fork() != 0) {
-    wait(NULL);
+    wait(nullptr);
     return;
   }
   if (fork() != 0) _exit(0);
