@@ -145,7 +145,7 @@ const plain = (call: Promise<object>): Promise<unknown> =>
 /** `isExact` adds what only a restore of the whole cluster keeps: IDs, times and open uploads. */
 export async function bucketContents(s3: S3, Bucket: string, isExact: boolean) {
   const versions: Record<string, unknown>[] = [];
-  for (let from = {}; ; ) {
+  for (let from = {}; ;) {
     const page = await s3.listObjectVersions({ Bucket, ...from });
     for (const { Key, VersionId, IsLatest } of page.DeleteMarkers ?? [])
       versions.push({ Key, IsLatest, isMarker: true, ...(isExact && { VersionId }) });

@@ -109,7 +109,7 @@ test("a compare and its write share one timeout", async () => {
   using node = new FakeNode("a", async (head) => {
     if (head.startsWith("GET /health")) return answer("{}", { "x-cairn-release": 8 });
     timeoutsMs.push(Number(/x-cairn-timeout-ms: (\d+)/i.exec(head)?.[1]));
-    for (const untilMs = performance.now() + GIVEN_MS; performance.now() < untilMs; )
+    for (const untilMs = performance.now() + GIVEN_MS; performance.now() < untilMs;)
       await Bun.sleep(GIVEN_MS);
     return answer("old", { "x-cairn-version": 3, "x-cairn-read-version": 3 });
   });

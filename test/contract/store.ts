@@ -73,7 +73,7 @@ const textRows = (snap: StoreSnapshot, ...range: Parameters<StoreSnapshot["itera
 function inBlocks(snap: StoreSnapshot): string[] {
   const block = new RowBlock();
   const rows: string[] = [];
-  for (let from: Uint8Array | null = new Uint8Array(0); from !== null; ) {
+  for (let from: Uint8Array | null = new Uint8Array(0); from !== null;) {
     from = snap.fill(block, from, { bytes: 1_024, keys: 2 }, () => {});
     for (const op of copiedOps([block.encode()]))
       if (op.op === "put")

@@ -32,7 +32,7 @@ const clientOf = (endpoint: string, accessKeyId: string, secretAccessKey: string
 /** Every version and delete marker, in the order of the listing, with all that a client can read of it. */
 async function contentsOf(s3: sdk.S3, Bucket: string): Promise<unknown[]> {
   const contents: unknown[] = [];
-  for (let marker = {}; ; ) {
+  for (let marker = {}; ;) {
     const page = await s3.listObjectVersions({ Bucket, MaxKeys: 1, ...marker });
     for (const { Key, IsLatest } of page.DeleteMarkers ?? []) contents.push({ Key, IsLatest });
     for (const { Key, IsLatest, VersionId } of page.Versions ?? []) {

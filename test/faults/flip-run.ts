@@ -70,7 +70,7 @@ export async function runFlips(
 ): Promise<void> {
   const merges = flips.some(({ part }) => part === "log");
   let failedStarts = 0;
-  for (const left = [...flips]; left.length > 0; ) {
+  for (const left = [...flips]; left.length > 0;) {
     await using cluster = new FlipCluster(await UpBench.open(program), merges);
     try {
       await cluster.fill();

@@ -28,7 +28,7 @@ test.skipIf(!canMount)(
     const { ready } = await bench.up("--no-merge");
     let count = 0;
     // Near the end a refusal may be temporary, while versions wait to be stored.
-    for (let refused = 0; refused < 5 && count < 2_000; ) {
+    for (let refused = 0; refused < 5 && count < 2_000;) {
       const status = await ask(ready, "PUT", `large${count}`, 60_000);
       refused = status === 507 ? refused + 1 : 0;
       if (status === 200) count++;
@@ -56,7 +56,7 @@ test.skipIf(!canMount)(
       expect(await client.call("txn", { success })).toHaveProperty("header");
     }
     let count = 0;
-    for (let refused = 0; refused < 5 && count < 2_000; ) {
+    for (let refused = 0; refused < 5 && count < 2_000;) {
       const status = await ask(ready, "PUT", `large/${count}`, 60_000);
       refused = status === 507 ? refused + 1 : 0;
       if (status === 200) count++;

@@ -122,7 +122,7 @@ export async function runMirrorFlips(
   { count, seed }: { count: number; seed: number },
   tell: (result: FlipResult) => void,
 ): Promise<void> {
-  for (let number = 0; number < count; ) {
+  for (let number = 0; number < count;) {
     await using cluster = await VolumeCluster.open(3, program);
     const volume = new FlippedVolume(cluster);
     await volume.fill();

@@ -52,7 +52,7 @@ export async function runTrimReal(
   const { ready } = await bench.up("--no-merge");
   const run = new TrimRun(bench, ready);
   const turns: TrimTurn[] = [];
-  for (const endMs = performance.now() + minutes * 60_000; performance.now() < endMs; ) {
+  for (const endMs = performance.now() + minutes * 60_000; performance.now() < endMs;) {
     const turn = await run.turn(turns.length);
     turns.push(turn);
     onTurn(turn);

@@ -38,7 +38,7 @@ export const GREETING = Buffer.concat([HTTP2_PREFACE, frame(FRAME.settings, 0, 0
 /** The complete frames at the start of `bytes`. */
 export function framesIn(bytes: Buffer): Frame[] {
   const frames: Frame[] = [];
-  for (let at = 0; at + 9 <= bytes.length; ) {
+  for (let at = 0; at + 9 <= bytes.length;) {
     const end = at + 9 + bytes.readUIntBE(at, 3);
     if (end > bytes.length) break;
     const [type, flags, id] = [bytes[at + 3]!, bytes[at + 4]!, bytes.readUInt32BE(at + 5)];

@@ -359,7 +359,7 @@ test("pages after any version hold exactly the later changes", () => {
           continue;
         }
         const told: string[] = [];
-        for (let at = after, more = true; more; ) {
+        for (let at = after, more = true; more;) {
           const page = changesAfter(store.snapshot, { ...watch, after: at }, changesOfVersion);
           for (const { key, version, value } of page.changes)
             told.push(`${version} ${new TextDecoder().decode(key)} ${value?.length ?? "-"}`);
@@ -451,7 +451,7 @@ test("short lines count for more than their bytes in the cache", () => {
   const { pageOf } = largeVersions({ versionCount: 200, smallCount: 1_000 }); // some 12 MB of text
   const first = pageOf("l");
   expect(pageOf("la").pieces[0] === first.pieces[0]).toBe(true);
-  for (let page = first; page.more; ) page = pageOf("l", page.upTo);
+  for (let page = first; page.more;) page = pageOf("l", page.upTo);
   expect(pageOf("lar").pieces[0] === first.pieces[0]).toBe(false);
 });
 

@@ -69,7 +69,7 @@ async function openBench(): Promise<DriverBench> {
       all.reduce((sum, { record, replies }) => sum + record.seen.length + replies.length, 0);
     const isBusy = (): boolean => all.some(({ air, faults }) => air.size > 0 || faults.writing > 0);
     const untilMs = performance.now() + SETTLE_MS_MAX;
-    for (let before = -1; (isBusy() || before !== count()) && performance.now() < untilMs; ) {
+    for (let before = -1; (isBusy() || before !== count()) && performance.now() < untilMs;) {
       before = count();
       await Bun.sleep(QUIET_MS);
     }

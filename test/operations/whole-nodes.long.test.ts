@@ -26,7 +26,7 @@ function session(line: string) {
 /** Checks O-healthy again and again until the cluster is called healthy. */
 function expectWholeOnceHealthy({ world, operations, s3 }: NodeSim): void {
   const isHealthy = (): boolean => assessWorld(operations).overview.state === "healthy";
-  for (const untilMs = world.nowMs + 30_000; !isHealthy() && world.nowMs < untilMs; )
+  for (const untilMs = world.nowMs + 30_000; !isHealthy() && world.nowMs < untilMs;)
     runFor(world, 20);
   expect([isHealthy(), checkHealthy(operations, s3.checkers)]).toEqual([true, null]);
 }

@@ -315,7 +315,7 @@ function decide(...bodies: WireRequest[]): { readonly said: string[]; readonly v
       members: [{ id: "a" as NodeId, number: 1, rank: 1, birth: new Uint8Array(8) }],
     }),
   );
-  for (let queue = bodies.map(bodyOf); queue.length > 0; ) {
+  for (let queue = bodies.map(bodyOf); queue.length > 0;) {
     const { operations, outcomes, left } = evaluate(services, queue, view, 2);
     for (const op of operations) apply(op);
     for (const { body } of outcomes)

@@ -141,7 +141,7 @@ export class HttpClient implements Disposable {
   /** Reads at least so many more bytes. */
   private async fill(bytes = 1): Promise<true> {
     const pieces = [this.unread];
-    for (let missing = bytes; missing > 0; ) {
+    for (let missing = bytes; missing > 0;) {
       const { done, value } = await this.input!.next();
       if (done) throw new Error("the server closed the connection before its answer ended");
       pieces.push(value);

@@ -103,7 +103,7 @@ test("paged listings agree with a model of S3's versioning", () => {
         stampOf: (entry: Entry) => number | null,
       ): string[] {
         const [entries, prefixes] = [[] as string[], [] as string[]];
-        for (let query = { ...WHOLE, ...asked }; ; ) {
+        for (let query = { ...WHOLE, ...asked }; ;) {
           const page = list(query);
           entries.push(...page.entries.map(lineOf));
           prefixes.push(...page.prefixes.map((each) => `prefix ${each}`));
@@ -124,7 +124,7 @@ test("paged listings agree with a model of S3's versioning", () => {
         ),
       ).toEqual(wanted((key) => (model.get(key)?.[0]?.isMarker === false ? [key] : [])));
       const found: string[] = [];
-      for (let marker: string | undefined = ""; marker !== undefined; ) {
+      for (let marker: string | undefined = ""; marker !== undefined;) {
         const query = { ...WHOLE, ...asked, delimiter: "", search, marker, costMax: 2 };
         const page = listObjects(master.rows, query);
         expect(page.entries.length + page.passedCount).toBeLessThanOrEqual(2);

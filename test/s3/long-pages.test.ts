@@ -50,7 +50,7 @@ async function listAll(list: typeof listBucket, count: number, turns = true) {
     () => void found.largeCount++,
   );
   const fixed = { delimiter: "/", "max-keys": `${count}`, "max-uploads": `${count}` };
-  for (let markers = {}; ; ) {
+  for (let markers = {}; ;) {
     if (turns) for (const work of timers.splice(0)) work();
     const { body = "" } = await list({
       query: new Map(Object.entries({ ...fixed, ...markers })),

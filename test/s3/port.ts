@@ -12,7 +12,7 @@ export const roomyBacklog = (): Backlog => new Backlog(newSharedBacklog(2 ** 30)
 
 export async function readBody(request: ClientRequest): Promise<Buffer> {
   const pieces: Uint8Array[] = [];
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     const piece = await request.read(offset);
     if (piece === null) return Buffer.concat(pieces);
     pieces.push(piece);

@@ -73,7 +73,7 @@ async function download(rng: Rng, path: string, object: Buffer): Promise<void> {
 /** Frames a request's body in HTTP chunks, of which long and short ones arrive together. */
 function inChunks(rng: Rng, request: Request): Request {
   const parts: (string | Buffer)[] = [];
-  for (let rest = request.body!; rest.length > 0; ) {
+  for (let rest = request.body!; rest.length > 0;) {
     const chunk = rest.subarray(0, rng.pick([2, 20 * KIB, 70 * KIB]));
     parts.push(`${chunk.length.toString(16)}\r\n`, chunk, "\r\n");
     rest = rest.subarray(chunk.length);

@@ -36,7 +36,7 @@ function budgetWith(places: number, seats: number) {
     observer,
   );
   const pass = async (ms: number, stepMs = 5): Promise<void> => {
-    for (const endMs = nowMs + ms; nowMs < endMs; ) {
+    for (const endMs = nowMs + ms; nowMs < endMs;) {
       nowMs += Math.min(stepMs, endMs - nowMs);
       const due = timers.filter(({ atMs }) => atMs <= nowMs);
       timers = timers.filter(({ atMs }) => atMs > nowMs);

@@ -53,7 +53,7 @@ const roles: Record<string, () => Promise<void>> = {
         })),
       );
     let n = 0;
-    for (let full = false; !full; ) {
+    for (let full = false; !full;) {
       try {
         await big(n);
         n++;

@@ -36,7 +36,7 @@ function rowsFrom(
 ): string[] {
   const block = new RowBlock();
   const rows: string[] = [];
-  for (let next: Uint8Array | null = from; next !== null; ) {
+  for (let next: Uint8Array | null = from; next !== null;) {
     next = snap.fill(block, next, limits, () => {});
     for (const op of copiedOps([block.encode()]))
       if (op.op === "put")

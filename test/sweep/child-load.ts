@@ -59,14 +59,14 @@ const VERBS: Record<string, (...words: string[]) => Promise<unknown>> = {
     console.log(lease ? BigInt(lease).toString(16) : revision);
   },
   async list(prefix, limit, revision) {
-    for (let { key } = rangeOf(prefix); ; ) {
+    for (let { key } = rangeOf(prefix); ;) {
       const page = await call("kv/range", { ...rangeOf(prefix), key, limit, revision });
       if (!page.more) return;
       key = base64(`${atob(page.kvs.at(-1).key)}\0`);
     }
   },
   async pages(prefix) {
-    for (let after = ""; ; ) {
+    for (let after = ""; ;) {
       const page = await fetch(`${process.env["ADMIN_URL"]}/kv/?prefix=${prefix}&after=${after}`);
       const last = JSON.parse((await page.text()).trimEnd().split("\n").at(-1)!);
       if (page.headers.get("x-cairn-more") !== "true") return;

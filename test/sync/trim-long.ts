@@ -65,7 +65,7 @@ export function runTrimLong(nodes: 3 | 5, virtualMs: number, seed: number): Trim
       );
   };
   const writeFor = (ms: number, met: () => boolean = () => false): boolean => {
-    for (const endMs = world.nowMs + ms; world.nowMs < endMs && !met(); ) {
+    for (const endMs = world.nowMs + ms; world.nowMs < endMs && !met();) {
       write();
       runFor(world, 2 * nextBelow(rng, WRITE_EVERY_MS));
       if (world.violations[0] !== undefined)

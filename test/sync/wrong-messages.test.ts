@@ -41,7 +41,7 @@ function copyWith<Body>(
   const rule = { kind, from: "*", to: "*" };
   network.hold(rule);
   cluster.start("c");
-  for (let isSpoilt = false; !isSpoilt; ) {
+  for (let isSpoilt = false; !isSpoilt;) {
     expect(cluster.runUntil(() => network.held.length > 0, 10_000)).toBe(true);
     const frame = network.unhold(network.held[0]!);
     const body = spoil(codec.decode(frame.bytes) as Body);

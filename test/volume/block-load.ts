@@ -86,7 +86,7 @@ export class BlockLoad {
   async advance(writes: number, running: Promise<unknown>): Promise<void> {
     const ended = running.then((why) => Promise.reject(why ?? new Error("the load has ended")));
     ended.catch(() => {});
-    for (const goal = this.writes + writes; this.writes < goal; )
+    for (const goal = this.writes + writes; this.writes < goal;)
       await Promise.race([ended, Bun.sleep(2)]);
   }
 

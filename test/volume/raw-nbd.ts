@@ -141,7 +141,7 @@ export class RawNbd implements Disposable {
   /** Throws `Closed` if the server sends less. */
   async take(length: number): Promise<Buffer> {
     const bytes = Buffer.alloc(length);
-    for (let at = 0; at < length; ) {
+    for (let at = 0; at < length;) {
       const chunk = this.input.shift();
       if (chunk === undefined) {
         if (this.isEnded) throw new Closed("the server closed the connection");
@@ -172,7 +172,7 @@ export class RawNbd implements Disposable {
 
   /** Up to the acknowledgement or the error. */
   async optionReplies(option: number): Promise<OptionReply[]> {
-    for (const replies: OptionReply[] = []; ; ) {
+    for (const replies: OptionReply[] = []; ;) {
       const header = await this.take(20);
       if (header.readBigUInt64BE() !== 0x3_e889_0455_65a9n || header.readUInt32BE(8) !== option)
         throw new Error(`not a reply to option ${option}: ${header.toString("hex")}`);

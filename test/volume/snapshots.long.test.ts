@@ -104,7 +104,7 @@ test("a volume grows to 8 TiB while in use, and its changes are found wherever t
   const list = async () => (await (await ask("wide/snapshots")).json()) as { isFreeing: boolean };
   const changes = async (query: string) => {
     const found: number[] = [];
-    for (let offset = 0; offset < 2 ** 43; ) {
+    for (let offset = 0; offset < 2 ** 43;) {
       const answer = await ask(`wide/snapshots/large/changes?offset=${offset}${query}`);
       const { ranges, next } = (await answer.json()) as {
         ranges: { offset: number }[];

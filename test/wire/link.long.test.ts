@@ -141,7 +141,7 @@ test("both sides change keys under way, and the link goes on", async () => {
   const client = dial(server.port);
   const count = REKEY_LIMITS.framesPerKey + 2_000;
   const step = 2_000; // so that no queue is long
-  for (let sent = 0; sent < count; ) {
+  for (let sent = 0; sent < count;) {
     for (const end = Math.min(count, sent + step); sent < end; sent++) client.send(sent, ask(sent));
     await until(() => client.answers.length === sent || client.lost.length > 0, "the answers");
   }

@@ -86,8 +86,7 @@ export type MergeNumbers = {
   readonly loadAfter: number;
 };
 export type MergeRound =
-  | MergeNumbers
-  | { readonly verified: false; readonly fsck: Readonly<Record<string, string>> };
+  MergeNumbers | { readonly verified: false; readonly fsck: Readonly<Record<string, string>> };
 
 const POLL_MS = 25;
 /** If no entry moves for this long, the cluster is stuck and the round fails. */

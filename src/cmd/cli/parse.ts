@@ -41,9 +41,7 @@ export type CommandCall = {
   readonly warning: string | null;
 };
 export type ParsedCommandLine =
-  | CommandCall
-  | { readonly kind: "help"; readonly topic: string }
-  | { readonly kind: "version" };
+  CommandCall | { readonly kind: "help"; readonly topic: string } | { readonly kind: "version" };
 
 /** A line may have this many mistakes and still be corrected. */
 const MISTAKES_MAX = 5;

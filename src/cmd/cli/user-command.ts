@@ -126,7 +126,7 @@ export class UserCommand {
 
   /** Kills the command after a second signal or an internal error. It loops, since a process may fork meanwhile. */
   private killAtExit(): void {
-    for (const untilMs = monotonicMs() + LINGER_MS; monotonicMs() < untilMs; ) {
+    for (const untilMs = monotonicMs() + LINGER_MS; monotonicMs() < untilMs;) {
       this.send("SIGKILL");
       Bun.sleepSync(1);
       this.libc?.waitpid(this.child.pid, null, WNOHANG);

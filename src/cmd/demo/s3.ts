@@ -48,7 +48,7 @@ export async function showS3(show: DemoStage, number: number, writer: string): P
       throw new EngineError("DIFFERENCES", `${id} returned other bytes than were written`);
   };
   const until = async <T>(what: string, poll: () => Promise<T | undefined>): Promise<T> => {
-    for (const endMs = performance.now() + PATIENCE_MS; performance.now() < endMs; ) {
+    for (const endMs = performance.now() + PATIENCE_MS; performance.now() < endMs;) {
       signal.throwIfAborted();
       const found = await poll();
       if (found !== undefined) return found;

@@ -158,7 +158,7 @@ async function awaitSync(
  */
 async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
   let keys = 0;
-  for (let after: string | null = ""; after !== null; ) {
+  for (let after: string | null = ""; after !== null;) {
     const path = `?${new URLSearchParams({ prefix: "demo/", consistency: "local", limit: String(PAGE_COUNT), ...(after === "" ? {} : { after }) })}`;
     const pages = await Promise.all(
       nodes.map(

@@ -46,7 +46,7 @@ async function* pagesOf(
   range: Bounds & { readonly keys_only?: boolean },
   timeoutMs: number,
 ): AsyncGenerator<{ readonly rows: JsonFields[]; readonly revision: number }> {
-  for (let [key, revision, limit] = [range.key, 0, PAGE_COUNT]; ; ) {
+  for (let [key, revision, limit] = [range.key, 0, PAGE_COUNT]; ;) {
     let page: JsonFields;
     try {
       const body = { ...range, key, revision, limit };
@@ -79,7 +79,7 @@ export async function deletePrefix(
     deleted += Number(answer["deleted"] ?? 0);
     revision = revisionOf(answer);
   };
-  for (let rest = all; ; ) {
+  for (let rest = all; ;) {
     try {
       await remove(rest);
       return await ctx.answer({ prefix, deleted, revision }, String(deleted));

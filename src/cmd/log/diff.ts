@@ -54,7 +54,7 @@ export const logDiff = command({
       (reader) => [reader.rootAt(from), reader.rootAt(to), reader.consistency(from, to)] as const,
     );
     checkConsistency({ oldSize: from, oldRoot, newSize: to, newRoot, path });
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const end = Math.min(to, (Math.floor(at / BUNDLE_WIDTH) + 1) * BUNDLE_WIDTH);
       const entries = await tiles.entries(at, end);
       await ctx.answer(

@@ -103,7 +103,7 @@ export const bucketCreate = command({
 });
 
 async function listBuckets(ctx: Pick<Context, "answer">, client: S3Client): Promise<void> {
-  for (let query = {}; ; ) {
+  for (let query = {}; ;) {
     const page = await client.xml({ method: "GET", path: "", query }, "ListAllMyBucketsResult");
     for (const each of page.child("Buckets")?.all("Bucket") ?? []) {
       const [bucket, created] = [each.required("Name"), each.required("CreationDate")];
@@ -208,7 +208,7 @@ export const s3Ls = command({
     const total = { objects: 0, bytes: 0 };
     const { versions, delimiter = "" } = ctx.options;
     const kind = versions ? { versions: "" } : { "list-type": "2" };
-    for (let next = {}; ; ) {
+    for (let next = {}; ;) {
       const query = { ...kind, ...next, prefix, delimiter, "encoding-type": "url" };
       const root = versions ? "ListVersionsResult" : "ListBucketResult";
       const page = await client.xml({ method: "GET", path: bucket, query }, root);

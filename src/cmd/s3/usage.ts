@@ -16,7 +16,7 @@ import { parseBucketArg, quoteIfUnsafe, splitObjectPath } from "./address.ts";
 const BUSY = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
 async function bucketsOf(cluster: ClientCluster, timeoutMs: number): Promise<string[]> {
-  for (const names: string[] = []; ; ) {
+  for (const names: string[] = []; ;) {
     const query = { after: names.at(-1) ?? "" };
     const { buckets } = await requestCluster(cluster, "GET /s3/buckets", timeoutMs, { query });
     if (buckets.length === 0) return names;
@@ -38,7 +38,7 @@ async function usageOf(
     parts: 0,
     partBytes: 0,
   };
-  for (let from = ""; ; ) {
+  for (let from = ""; ;) {
     const page = await requestCluster(cluster, "GET /s3/usage", timeoutMs, {
       query: { bucket, prefix, from },
     });

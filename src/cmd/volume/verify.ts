@@ -39,7 +39,7 @@ export async function compareMirrors(
   const { sizeBytes } = await client.status(name);
   const total = newComparison(sizeBytes);
   using shown = createProgressLine(logLine);
-  for (let [first, end] = [0, total.blocks]; first < end; ) {
+  for (let [first, end] = [0, total.blocks]; first < end;) {
     const done = Math.min(sizeBytes, (first % AREA_BLOCKS) * BLOCK_BYTES);
     shown.show(`comparing ${name}`, done, sizeBytes);
     const region = await client.request("POST /volumes/:name/verify", {

@@ -33,7 +33,7 @@ const rowsRead: LargeRead<number, void> = {
       throw new EngineError("NOT_READY", `version ${wanted} is decided, but ${version} is stored`);
     const block = new RowBlock();
     function* asStored(start: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
-      for (let from: Uint8Array | null = start; from !== null; ) {
+      for (let from: Uint8Array | null = start; from !== null;) {
         from = scanStep(stored, block, { from, to }, () => {});
         yield frame(block.encode());
       }

@@ -123,7 +123,7 @@ export class ChunkList implements Iterable<ListedChunk> {
     const raw = Uint8Array.fromHex(chunk);
     const { entries } = this;
     let from = 0;
-    for (let to = entries.count; from < to; ) {
+    for (let to = entries.count; from < to;) {
       const middle = (from + to) >>> 1;
       if (entries.compare(middle, raw) < 0) from = middle + 1;
       else to = middle;

@@ -20,7 +20,7 @@ export const encodeExtents = (extents: readonly Extent[]): Uint8Array =>
   );
 
 export function* decodeExtents(blob: Uint8Array): Generator<Extent> {
-  for (let at = 0; at < blob.length; ) {
+  for (let at = 0; at < blob.length;) {
     const end = at + HEADER_BYTES + readU32be(blob, at + 8);
     yield { offset: readU64be(blob, at) ?? 0, data: blob.subarray(at + HEADER_BYTES, end) };
     at = end;

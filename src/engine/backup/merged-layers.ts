@@ -77,7 +77,7 @@ export async function* differingWindows(
     (await extents.next()).value;
   let a = await nextOf(left);
   let b = await nextOf(right);
-  for (let reported = -1; a !== undefined || b !== undefined; ) {
+  for (let reported = -1; a !== undefined || b !== undefined;) {
     const offset = Math.min(...[a, b].map((each) => each?.offset ?? Number.POSITIVE_INFINITY));
     const start = offset - (offset % WINDOW_BYTES);
     const isSame = a?.offset === offset && b?.offset === offset && equalBytes(a.data, b.data);

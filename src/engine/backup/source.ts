@@ -67,7 +67,7 @@ export class BackupSource implements AsyncDisposable {
   /** Runs `work` on one node. After a transient failure it tries others until the timeout. */
   async onAny<T>(work: (node: ClientNode) => Promise<T>): Promise<T> {
     const failed: EngineError[] = [];
-    for (let untilMs = Number.POSITIVE_INFINITY; ; ) {
+    for (let untilMs = Number.POSITIVE_INFINITY; ;) {
       const node = this.usable[this.turn++ % this.usable.length];
       try {
         if (node !== undefined) return await work(node);

@@ -301,7 +301,7 @@ const windowOf = ({ offset }: Extent): number => Math.floor(offset / WINDOW_BYTE
 
 async function* inWindows(ranges: Iterable<Range> | AsyncIterable<Range>): AsyncGenerator<Range> {
   for await (const range of ranges)
-    for (let offset = range.offset, end = offset + range.bytes; offset < end; ) {
+    for (let offset = range.offset, end = offset + range.bytes; offset < end;) {
       const bytes = Math.min(end - offset, WINDOW_BYTES - (offset % WINDOW_BYTES));
       yield { offset, bytes };
       offset += bytes;

@@ -5,14 +5,7 @@ import { EngineError, type ErrorCode } from "./errors.ts";
 
 /** `silent` has no answer at all, so it may be the machine, the network or the program. Once a connection shows that it is the program, it is `hung`. */
 export type ConnectProblem =
-  | "refused"
-  | "unresolved"
-  | "no-route"
-  | "host-down"
-  | "silent"
-  | "hung"
-  | "proxy"
-  | "not-tls";
+  "refused" | "unresolved" | "no-route" | "host-down" | "silent" | "hung" | "proxy" | "not-tls";
 
 /** A request that did not reach its server. */
 export class ConnectError extends EngineError {

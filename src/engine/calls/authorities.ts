@@ -35,7 +35,7 @@ type Element = { readonly tag: number; readonly body: Uint8Array; readonly whole
 
 function elementsOf(der: Uint8Array): Element[] {
   const elements: Element[] = [];
-  for (let at = 0; at < der.length; ) {
+  for (let at = 0; at < der.length;) {
     const [tag = 0, first = 0] = der.subarray(at, at + 2);
     const start = at + 2 + Math.max(0, first - 0x80);
     const long = der.subarray(at + 2, start).reduce((length, byte) => length * 256 + byte, 0);

@@ -233,7 +233,7 @@ class MirrorReading {
     const stamp = { epoch, seq };
     const top = laterStamp(this.position.top, stamp);
     this.position = { ...this.position, applied, allocatedBlocks, top };
-    for (let block = first; block < first + count; ) {
+    for (let block = first; block < first + count;) {
       const number = pageNumberOf(block);
       const end = Math.min(first + count, (number + 1) * PAGE_BLOCKS);
       const extent = Math.floor(block / EXTENT_BLOCKS);

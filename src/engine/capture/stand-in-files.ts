@@ -48,7 +48,7 @@ export function generatedFile(
     dataRanges,
     read(at, into) {
       into.fill(0);
-      for (let done = 0; done < into.length; ) {
+      for (let done = 0; done < into.length;) {
         const from = (at + done) % stride;
         const length = Math.min(stride - from, into.length - done);
         into.set(pieceAt(Math.floor((at + done) / stride)).subarray(from, from + length), done);

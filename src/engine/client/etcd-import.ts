@@ -62,7 +62,7 @@ function entryOf(row: EtcdMessage): KvEntry {
 async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: number }> {
   const pages: Page[] = [];
   let revision = 0;
-  for (let key: Uint8Array = ZERO, more = true; more; ) {
+  for (let key: Uint8Array = ZERO, more = true; more;) {
     const request = { key, range_end: ZERO, revision, keys_only: true, limit: KEYS_PAGE_COUNT };
     const answer = await source.call("range", request);
     revision ||= numberField((answer["header"] as EtcdMessage | null)?.["revision"]);

@@ -25,7 +25,7 @@ export async function watchFiles(
   const stop = new AbortController();
   let taken = await stateOf(paths());
   const poll = async (): Promise<void> => {
-    for (let last = taken; ; ) {
+    for (let last = taken; ;) {
       await nextBeat(POLL_MS, stop.signal);
       const now = await stateOf(paths());
       if (stop.signal.aborted) return;

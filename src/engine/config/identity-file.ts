@@ -78,7 +78,7 @@ export function createSeedFile(path: string, seed: Uint8Array = random(SEED_BYTE
   try {
     fchmodSync(file, 0o600);
     const raw = utf8(seedFileText(seed));
-    for (let at = 0; at < raw.length; ) at += writeSync(file, raw, at);
+    for (let at = 0; at < raw.length;) at += writeSync(file, raw, at);
     fsyncSync(file);
   } finally {
     closeSync(file);

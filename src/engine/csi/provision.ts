@@ -121,7 +121,7 @@ export async function provisionVolume(
   const clonedBytes = found?.sizeBytes ?? (await createClone(cluster, request, draft, parent));
   const wantedBytes = sizeInRange(range, clonedBytes);
   const sizeBytes = await growVolume(cluster, { name, sizeBytes: clonedBytes }, wantedBytes);
-  for (let isFlat = false; !isFlat; )
+  for (let isFlat = false; !isFlat;)
     ({ isFlat } = await cluster.request("POST /volumes/:name/flatten", { name }));
   if (parent.isTemporary) await removeSnapshot(cluster, parent);
   return sizeBytes;

@@ -63,7 +63,7 @@ class Attached {
   }
 
   private async keep(): Promise<void> {
-    for (let restartMs = 0; !this.isDone; ) {
+    for (let restartMs = 0; !this.isDone;) {
       const hasServed = await this.runProcess();
       restartMs = hasServed
         ? RESTART_MS_MIN

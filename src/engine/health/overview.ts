@@ -186,14 +186,7 @@ export type NodeOverview = {
 
 /** The state of a data disk. Only one that is `ok`, `full` or `emptying` is in use. */
 export type DiskState =
-  | "ok"
-  | "full"
-  | "emptying"
-  | "empty"
-  | "missing"
-  | "foreign"
-  | "failed"
-  | "stalled";
+  "ok" | "full" | "emptying" | "empty" | "missing" | "foreign" | "failed" | "stalled";
 
 export type DiskOverview = {
   readonly dir: string;

@@ -41,7 +41,7 @@ export function* kvBackupRows(stored: StoreSnapshot): Generator<Op[]> {
   const state = kvStateIfAny(view);
   const source = state && { view, state };
   const block = new RowBlock();
-  for (let from: Uint8Array | null = KV_ROWS.from; from !== null; ) {
+  for (let from: Uint8Array | null = KV_ROWS.from; from !== null;) {
     from = scanStep(stored, block, { from, to: KV_ROWS.end }, () => {});
     yield decodeBatch(block.encode())
       .batch.filter(({ key }) => isCurrent(source, key))

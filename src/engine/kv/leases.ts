@@ -77,7 +77,7 @@ const grantsOf = (view: View, caller: string, use: KeyAccess): readonly KeySpan[
  * grant is enough.
  */
 function coversKeys(grants: readonly KeySpan[], view: View, id: bigint): boolean {
-  for (let [key] = leasedKeys({ view }, id); key !== undefined; ) {
+  for (let [key] = leasedKeys({ view }, id); key !== undefined;) {
     const held = key;
     const grant = grants.find((each) => spanContains(each, held));
     if (grant === undefined) return false;

@@ -43,7 +43,7 @@ export class LinkedList<Item extends ListNode<Item>> {
 
   /** During iteration, only the item that was yielded last may be removed. */
   *[Symbol.iterator](): Generator<Item, undefined> {
-    for (let item = this.first; item !== null; ) {
+    for (let item = this.first; item !== null;) {
       const { after } = item;
       yield item;
       item = after;

@@ -84,7 +84,7 @@ function* rowsAt(source: KvView, revision: number, at: number): Generator<EventS
 /** Searches forward through every event after `changes.at`. For a single key, it stops at the first change. */
 function* forward(source: KvView, changes: FirstChanges): Search<FirstChanges> {
   const { span, at } = changes;
-  for (let next = at + 1; next <= source.state.revision; )
+  for (let next = at + 1; next <= source.state.revision;)
     for (const row of rowsAt(source, next, at)) {
       yield changes.add(row);
       if (span.end.length === 0 && !changes.isEmpty) return changes;

@@ -199,7 +199,7 @@ export const hasNextPart = (
 
 export function changesAt(source: KvView, revision: number): RevisionEvent {
   const parts: RevisionEvent[] = [];
-  for (let isCut = true; isCut; ) {
+  for (let isCut = true; isCut;) {
     const slice = eventSliceAt(source, revision, parts.length);
     parts.push(slice.events[0] ?? []);
     isCut = hasNextPart(source, slice, revision, parts.length - 1);

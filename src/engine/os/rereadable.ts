@@ -24,7 +24,7 @@ export async function openRereadable(path: string): Promise<Rereadable> {
   return {
     name: path === "-" ? "stdin" : path,
     async *read() {
-      for (let at = 0; ; ) {
+      for (let at = 0; ;) {
         const { buffer, bytesRead } = await file.read(
           new Uint8Array(PIECE_BYTES),
           0,

@@ -32,7 +32,7 @@ export function* differingRanges(
   passed: (rowCount: number) => void,
 ): Generator<KeyBounds> {
   const [left, right] = [new RowBlock(), new RowBlock()];
-  for (let from: Uint8Array | undefined; ; ) {
+  for (let from: Uint8Array | undefined; ;) {
     const [nextOfA, nextOfB] = [a(left, from), b(right, from)];
     const to =
       nextOfA === null || (nextOfB !== null && compareBytes(nextOfB, nextOfA) < 0)

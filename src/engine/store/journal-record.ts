@@ -113,7 +113,7 @@ export function hasLaterRecord(bytes: Uint8Array, from: number, sequence: number
 function batchesIn(body: Uint8Array): WriteBatch[] {
   const batches: WriteBatch[] = [];
   const view = dataViewOf(body);
-  for (let at = 0; at < body.length; ) {
+  for (let at = 0; at < body.length;) {
     const length = view.getUint32(at);
     batches.push(decodeBatch(body.subarray(at + 4, at + 4 + length)).batch);
     at += 4 + length;

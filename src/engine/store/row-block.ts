@@ -88,7 +88,7 @@ export class RowBlock {
   /** Throws STORE_CORRUPT, naming store and key, at the first row that is not what was written under its key. */
   check(store: string, onRow: OnRow): void {
     const { bytes, used } = this;
-    for (let at = BATCH_HEADER_BYTES; at < used; ) {
+    for (let at = BATCH_HEADER_BYTES; at < used;) {
       const keyEnd =
         at + ROW_KEY_AT + (((bytes[at + 1] as number) << 8) | (bytes[at + 2] as number));
       const key = bytes.slice(at + ROW_KEY_AT, keyEnd);

@@ -52,7 +52,7 @@ export function* scanInSteps(
   take: OnRow,
 ): Generator<number, number> {
   let count = 0;
-  for (let next: Uint8Array | null = from ?? FIRST_KEY; next !== null; ) {
+  for (let next: Uint8Array | null = from ?? FIRST_KEY; next !== null;) {
     next = scanStep(snapshot, block, { from: next, to }, take);
     count += block.count;
     if (next !== null) yield count;

@@ -69,7 +69,7 @@ export function copyNext(ctx: StepContext): void {
   let row = requester.cursor;
   const copied: Uint8Array[] = [];
   const acks: { readonly id: number; readonly row: CursorRow }[] = [];
-  for (let bytes = 0; row !== null && bytes < GROUP_BYTES_MAX; ) {
+  for (let bytes = 0; row !== null && bytes < GROUP_BYTES_MAX;) {
     const next = requester.waiting.get(row.number + 1);
     if (next === undefined) break;
     const taken = take(ctx, row, next);

@@ -4,13 +4,7 @@
  * states` prints these tables.
  */
 export type RequesterPhase =
-  | "probing"
-  | "requested"
-  | "clearing"
-  | "copying"
-  | "replaying"
-  | "verifying"
-  | "joined";
+  "probing" | "requested" | "clearing" | "copying" | "replaying" | "verifying" | "joined";
 export const requesterTransitions: Record<RequesterPhase, readonly RequesterPhase[]> = {
   probing: ["requested", "joined"],
   requested: ["clearing", "probing"],

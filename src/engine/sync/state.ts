@@ -412,14 +412,7 @@ export type RequestPurpose =
     };
 
 export type WritePurpose =
-  | "flag"
-  | "clear"
-  | "begin"
-  | "copy"
-  | "replay"
-  | "finish"
-  | "restart"
-  | "withdraw";
+  "flag" | "clear" | "begin" | "copy" | "replay" | "finish" | "restart" | "withdraw";
 
 export type SyncState = {
   readonly config: SyncConfig;

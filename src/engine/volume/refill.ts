@@ -26,7 +26,7 @@ type Region = RegionComparison & { readonly end: number; readonly mirrors: reado
 export function* refill(node: RefillNode, mirror: Mirror): Task {
   const { host } = node;
   const total = { repaired: 0, lost: 0 };
-  for (let first = 0, end = 1; first < end; ) {
+  for (let first = 0, end = 1; first < end;) {
     const map = node.mapOf(mirror.volume.id);
     if (mirror.open === null || !map?.mirrors.some((each) => each.node === host.self)) return;
     const region = yield* repairRegion(node, map, first);

@@ -99,7 +99,7 @@ export function intersection(
   right: readonly BlockRange[],
 ): BlockRange[] {
   const both: BlockRange[] = [];
-  for (let a = 0, b = 0; ; ) {
+  for (let a = 0, b = 0; ;) {
     const one = left[a];
     const other = right[b];
     if (one === undefined || other === undefined) return both;

@@ -46,7 +46,7 @@ export function* stopVolumes(node: StoppingNode): Task {
 }
 
 function* waitFor({ host }: StoppingNode, limitMs: number, isMet: () => boolean): Task {
-  for (const untilMs = host.monotonicMs() + limitMs; !isMet() && host.monotonicMs() < untilMs; )
+  for (const untilMs = host.monotonicMs() + limitMs; !isMet() && host.monotonicMs() < untilMs;)
     yield* sleep(host, POLL_MS, "stop");
 }
 

@@ -41,7 +41,7 @@ export class Stream<Received extends Streamed> {
     if (message.number > this.handledCount + 1) this.ahead.set(message.number, message);
     if (message.number !== this.handledCount + 1) return;
     this.gapMs = 0;
-    for (let due: Received | undefined = message; due !== undefined && !this.isEnded; ) {
+    for (let due: Received | undefined = message; due !== undefined && !this.isEnded;) {
       this.handledCount++;
       this.handle(due);
       if (this.ahead.size === 0) return;

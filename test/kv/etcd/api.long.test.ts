@@ -418,7 +418,7 @@ describe("a long read", () => {
     const counted = filled();
     const { node } = counted;
     const [counts, keys] = [[] as string[], [] as string[]];
-    for (let [key, revision] = ["k", 0]; ; ) {
+    for (let [key, revision] = ["k", 0]; ;) {
       const page = await node.call("range", {
         ...prefix("k"),
         key: b64(key),

@@ -39,7 +39,7 @@ export class Stream {
     let [parts, length, wanted] = [[] as Buffer[], 0, 5];
     raw.on("data", (bytes: Buffer) => {
       parts.push(bytes);
-      for (length += bytes.length; length >= wanted; ) {
+      for (length += bytes.length; length >= wanted;) {
         const all = parts.length === 1 ? parts[0]! : Buffer.concat(parts);
         [parts, wanted] = [[all], 5 + all.readUInt32BE(1)];
         if (length < wanted) break;
@@ -71,7 +71,7 @@ export class Stream {
 
   /** Waits for such a response among those from index `from` on. */
   async until(isIt: (response: Json) => unknown, from = 0): Promise<Json> {
-    for (let at = from; ; ) {
+    for (let at = from; ;) {
       for (; at < this.got.length; at++) if (isIt(this.got[at]!)) return this.got[at]!;
       if (this.isOver) throw new Error(`the stream ended: ${JSON.stringify(await this.ended)}`);
       await new Promise<void>((resolve) => {

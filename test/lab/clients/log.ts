@@ -42,7 +42,7 @@ export function logClient(via: LabNode, promised: Promised): LoadClient {
   }
 
   async function awaitIndex(entry: string): Promise<number> {
-    for (const endMs = performance.now() + REQUEST_MS; performance.now() < endMs; ) {
+    for (const endMs = performance.now() + REQUEST_MS; performance.now() < endMs;) {
       const proof = await ask(`${url}/proof?hash=${Bun.SHA256.hash(`\0${entry}`, "hex")}`);
       if (proof !== null) return parseProof(String(proof)).index;
       await Bun.sleep(POLL_MS);

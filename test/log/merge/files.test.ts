@@ -213,7 +213,7 @@ describe("queue lines", () => {
         const raw = encodeQueueLines("a", { firstSeq, hashes, bytes });
         const snap = snapWith(file, raw);
         const seen: [number, string, number][] = [];
-        for (let offset = 0; ; ) {
+        for (let offset = 0; ;) {
           const lines = readQueueLines(snap, config, "a", { offset, limit: raw.length, countMax });
           expect(lines.badAt).toBeNull();
           for (let i = 0; i < lines.count; i++)

@@ -23,7 +23,7 @@ test("a witness that is killed while two forks are offered cosigns only one of t
     let left = 1 + nextBelow(rng, 6);
     /** Follows the witness's size, until the witness is gone. */
     const offer = async (history: History): Promise<void> => {
-      for (let old = 0; ; ) {
+      for (let old = 0; ;) {
         const size = old + 1 + nextBelow(rng, 2);
         const init = { method: "POST", body: history.request(old, size) };
         const [status, text] = await fetch(`${witness.url}/add-checkpoint`, init)

@@ -135,7 +135,7 @@ test("a bucket refuses changes once its backlog is full", () => {
 
 /** The leader may stop early, and is then sent the rest. */
 function addMarkers(master: ReturnType<typeof audited>, count: number): void {
-  for (let left = count; left > 0; )
+  for (let left = count; left > 0;)
     left -= master.run({ ...DELETE, items: Array(left).fill(deletionOf("a")) }).items.length;
 }
 

@@ -72,7 +72,7 @@ export async function objectsOf(s3: sdk.S3, Bucket: string): Promise<object[]> {
 /** Every version and delete marker. Pages of one entry keep the order of both kinds. */
 export async function versionsOf(s3: sdk.S3, Bucket: string): Promise<object[]> {
   const versions: object[] = [];
-  for (let marker = {}; ; ) {
+  for (let marker = {}; ;) {
     const page = await s3.listObjectVersions({ Bucket, MaxKeys: 1, ...marker });
     for (const { Key, IsLatest } of page.DeleteMarkers ?? []) versions.push({ Key, IsLatest });
     for (const { Key, IsLatest, VersionId } of page.Versions ?? [])

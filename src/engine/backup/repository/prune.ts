@@ -191,7 +191,7 @@ async function carryOut(
   for (const path of marks) if (PRUNED_PATH.test(path)) await remove(path);
 
   try {
-    for (const left = [...sparse]; left.length > 0; ) {
+    for (const left = [...sparse]; left.length > 0;) {
       const round = left.splice(0, ROUND_PACKS);
       await blobs.copy(round.flatMap(usedIn));
       await blobs.store();

@@ -57,7 +57,7 @@ function mappedZeros(bytes: number): Uint8Array | null {
     // Allocate the file's blocks now: on a full disk, a write to a hole in a mapping would kill the
     // process.
     const zeros = new Uint8Array(ZEROS_BYTES);
-    for (let at = 0; at < bytes; ) at += writeSync(fd, zeros.subarray(0, bytes - at));
+    for (let at = 0; at < bytes;) at += writeSync(fd, zeros.subarray(0, bytes - at));
     return mapped;
   } catch {
     if (fd !== null) rmSync(path, { force: true });

@@ -158,7 +158,7 @@ export async function restoreBucketSettings(
   if (keepsAccess)
     await put(copy, "acl", { headers: { "x-amz-acl": read((rows) => bucketAclOf(rows, bucket)) } });
   const quotaBytes = read((rows) => usageOf(rows, bucket.id))?.quotaBytes ?? null;
-  for (let isSet = quotaBytes === null; !isSet; )
+  for (let isSet = quotaBytes === null; !isSet;)
     ({ isSet } = await requestCluster(cluster, "POST /s3/quota", timeoutMs, {
       body: { bucket: name, quotaBytes },
     }));

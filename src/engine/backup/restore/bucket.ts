@@ -113,12 +113,12 @@ export async function restoreBucket(
 /** Yields each key once: those that have older versions, and then the others. */
 function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
   const [older, current] = [rowKeys.olderFrom(bucket.id, ""), rowKeys.current(bucket.id, "")];
-  for (let row = read((rows) => rows.first(older)); row !== null; ) {
+  for (let row = read((rows) => rows.first(older)); row !== null;) {
     const key = keyParts.stampedKey(row.key);
     yield key;
     row = read((rows) => rows.first(older, prefixEnd(rowKeys.olderOf(bucket.id, key))));
   }
-  for (let row = read((rows) => rows.first(current)); row !== null; ) {
+  for (let row = read((rows) => rows.first(current)); row !== null;) {
     const key = keyParts.currentKey(row.key);
     const next = nextRowKey(row.key);
     if (read((rows) => rows.first(rowKeys.olderOf(bucket.id, key))) === null) yield key;
@@ -132,7 +132,7 @@ function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
  */
 async function versionsOf(client: S3Client, bucket: string, key: string) {
   const found = { ids: [] as string[], etags: [] as string[], markerCount: 0 };
-  for (let from = {}; ; ) {
+  for (let from = {}; ;) {
     const query = { versions: "", prefix: key, "encoding-type": "url", ...from };
     const page = await client.xml({ method: "GET", path: bucket, query }, "ListVersionsResult");
     const isOwn = (text: string | null): boolean => uriDecode(text ?? "") === key;

@@ -390,7 +390,7 @@ async function* piecesIn(
       ...chunkRow.decode(value),
     }));
   };
-  for (let from: Uint8Array = prefixes.chunk; ; ) {
+  for (let from: Uint8Array = prefixes.chunk; ;) {
     const chunks = chunksFrom(from);
     for (const chunk of chunks)
       for (const piece of await piecesOf(chunk)) yield { ...piece, layout: chunk };

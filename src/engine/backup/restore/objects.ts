@@ -36,7 +36,7 @@ function* objectsAt(
   key: string,
 ): Generator<[string, ObjectVersion]> {
   const start = rowKeys.current(bucket.id, key);
-  for (let row = read((rows) => rows.first(start)); row !== null; ) {
+  for (let row = read((rows) => rows.first(start)); row !== null;) {
     const [found, version] = [keyParts.currentKey(row.key), objectRow.decode(row.value)];
     const next = nextRowKey(row.key);
     if (!version.isMarker && (found === key || found.startsWith(asFolder(key))))
@@ -70,7 +70,7 @@ async function etagOf(client: S3Client, path: string): Promise<string | null> {
  * during a download can only close the connection, and names the cause when the rest is requested.
  */
 async function isLost(client: S3Client, path: string, size: number): Promise<boolean> {
-  for (let at = 0; at < size; ) {
+  for (let at = 0; at < size;) {
     const from = at;
     try {
       const headers = { range: `bytes=${from}-` };

@@ -61,7 +61,7 @@ async function auditsBehindLog(
   advance: ReportBytes,
 ): Promise<BucketAudit[]> {
   const intactCounts = new Map(audits.map(({ id, count }) => [id, count]));
-  for (let from = 0; from < log.size && intactCounts.size > 0; ) {
+  for (let from = 0; from < log.size && intactCounts.size > 0;) {
     const { bundle, to } = log.reader.entries(from, log.size, SCAN_BYTES);
     const offsets = bundleOffsets(bundle);
     for (let at = 0; at < to - from; at++) {

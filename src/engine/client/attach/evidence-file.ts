@@ -65,7 +65,7 @@ export class EvidenceFile implements EvidenceStore {
   append(entry: EvidenceEntry | DeviceRecord): void {
     const line = utf8(`${JSON.stringify(entry)}\n`);
     try {
-      for (let at = 0; at < line.length; )
+      for (let at = 0; at < line.length;)
         at += writeSync(this.fd, line, at, line.length - at, HEADER_BYTES + this.length + at);
       this.length += line.length;
       this.sum = crc32(line, this.sum);

@@ -74,7 +74,7 @@ export function decodeReply(bytes: Uint8Array): Map<number, Uint8Array> | number
   const view = viewOf(bytes);
   if (view.getUint16(4, true) === NLMSG_ERROR) return view.getInt32(HEADER_BYTES, true);
   const attributes = new Map<number, Uint8Array>();
-  for (let at = HEADER_BYTES + GENERIC_HEADER_BYTES; at + 4 <= bytes.length; ) {
+  for (let at = HEADER_BYTES + GENERIC_HEADER_BYTES; at + 4 <= bytes.length;) {
     const length = Math.max(4, view.getUint16(at, true));
     attributes.set(view.getUint16(at + 2, true), bytes.subarray(at + 4, at + length));
     at += aligned(length);

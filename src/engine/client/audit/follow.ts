@@ -61,7 +61,7 @@ function evidenceIn(note: string, trust: LogTrust): TrustedCheckpoint {
  */
 async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<TrustedCheckpoint> {
   const { clock = REAL_CLOCK, waitMs } = trusted;
-  for (const startMs = clock.nowMs(); ; ) {
+  for (const startMs = clock.nowMs(); ;) {
     const bytes = await sourceOf(trusted).read("checkpoint");
     if (bytes === null)
       throw new EngineError("NOT_FOUND", "the log has no checkpoint; a node's URL ends in /log");
@@ -142,7 +142,7 @@ export class AuditFollower {
   async scan(tiles: ProvenTiles, from: number): Promise<void> {
     const { chain } = this;
     const { size } = tiles.head;
-    for (let at = from; at < size; ) {
+    for (let at = from; at < size;) {
       const end = Math.min(size, (Math.floor(at / BUNDLE_WIDTH) + 1) * BUNDLE_WIDTH);
       const leaves = await Promise.all(
         (await tiles.entries(at, end)).map(({ entry }) =>

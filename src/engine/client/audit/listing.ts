@@ -71,7 +71,7 @@ function split(text: string, root: string): { entries: string; frame: XmlElement
 
 function listedIn(entries: string): VersionListingEntry[] {
   const listed: VersionListingEntry[] = [];
-  for (USUAL_ENTRY.lastIndex = 0; USUAL_ENTRY.lastIndex < entries.length; ) {
+  for (USUAL_ENTRY.lastIndex = 0; USUAL_ENTRY.lastIndex < entries.length;) {
     const match = USUAL_ENTRY.exec(entries);
     if (match === null) return listedInXml(parseXml(utf8(`<Page>${entries}</Page>`), "Page"));
     const [, , key = "", date = "", etag, size, version = "", isLatest] = match;
@@ -110,7 +110,7 @@ async function* pagesOf(gateway: AuditGateway, kind: Kind): AsyncGenerator<Versi
     return body;
   };
   try {
-    for (let body: Promise<Uint8Array> | null = ask({}); body !== null; ) {
+    for (let body: Promise<Uint8Array> | null = ask({}); body !== null;) {
       const { entries, frame } = split(lenientText(await body), kind.root);
       body = frame.required("IsTruncated") === "true" ? ask(kind.next(frame)) : null;
       await nextTurn();

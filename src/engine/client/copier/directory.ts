@@ -241,7 +241,7 @@ function* unchangedPiecesOf(
 /** Reads the bytes `[from, to)` of a file, or fewer if it ends before. */
 function* piecesOf(path: string, fd: number, from: number, to: number): Generator<Uint8Array> {
   try {
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const piece = Bun.allocUnsafe(Math.min(to - at, PIECE_BYTES));
       const length = fs.readSync(fd, piece, 0, piece.length, at);
       if (length === 0) return;

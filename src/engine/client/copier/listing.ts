@@ -99,7 +99,7 @@ async function* pagesOf(
 ): AsyncGenerator<Page> {
   const kind = hasVersions ? { versions: "" } : { "list-type": "2" };
   const size = pageSize === undefined ? {} : { "max-keys": String(pageSize) };
-  for (let next: object = {}; ; ) {
+  for (let next: object = {}; ;) {
     const query = { ...next, ...kind, ...size, "encoding-type": "url", prefix };
     const read = (): Promise<XmlElement> =>
       hasVersions

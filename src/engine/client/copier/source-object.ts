@@ -98,7 +98,7 @@ export class SourceObject {
     const { retry, signal } = this.reading;
     // An empty last part has no range.
     if (from === to && from > 0) return;
-    for (let at = from; ; ) {
+    for (let at = from; ;) {
       const begun = await withRetries(retry, async () => {
         const rest = this.object.client.pieces(await this.get({ from: at, to }));
         return { first: await rest.next(), rest };

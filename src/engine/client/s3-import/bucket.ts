@@ -214,7 +214,7 @@ export class BucketImporter {
       this.present && (await requestCluster(cluster, "GET /s3/usage", timeoutMs, { query }));
     if (usage?.quotaBytes === quotaBytes) return;
     const body = { bucket, quotaBytes };
-    for (let isSet = job.isDryRun; !isSet; )
+    for (let isSet = job.isDryRun; !isSet;)
       ({ isSet } = await requestCluster(cluster, "POST /s3/quota", timeoutMs, { body }));
     await job.report("change", bucket, `set a quota of ${sizeText(quotaBytes)}`);
   }

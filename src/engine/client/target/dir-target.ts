@@ -65,7 +65,7 @@ export class DirTarget implements StorageTarget {
       // Read at most one byte past the size limit, so that an oversized file cannot pass for a valid
       // one.
       const bytes = new Uint8Array(Math.min(to - from, this.kind.limit.bytesMax + 1));
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         const { bytesRead } = await file.read(bytes, at, bytes.length - at, from + at);
         if (bytesRead === 0) return bytes.subarray(0, at);
         at += bytesRead;

@@ -90,7 +90,7 @@ export class S3Target implements StorageTarget {
 
   async *list(folder: string): AsyncGenerator<StoredFile> {
     const query = { "list-type": "2", prefix: this.prefix + folder };
-    for (let next = {}; ; ) {
+    for (let next = {}; ;) {
       const request = { method: "GET", path: folder, isForBucket: true } as const;
       const reply = await this.send({ ...request, query: { ...query, ...next } });
       if (reply instanceof S3Refusal) throw this.errorOf(request, reply);

@@ -137,7 +137,7 @@ export class Backlog {
 
   private async work(name: string, job: Job): Promise<void> {
     const { clock, signal, onFailure } = this.deps;
-    for (let failureCount = 0; ; ) {
+    for (let failureCount = 0; ;) {
       job.error = await this.attempt(name, job);
       signal.throwIfAborted();
       if (job.error !== null) {

@@ -147,7 +147,7 @@ export class Follower {
   }
 
   private async follow(): Promise<void> {
-    for (let failureCount = 0; !this.signal.aborted; ) {
+    for (let failureCount = 0; !this.signal.aborted;) {
       try {
         await this.takePage();
         [this.failure, failureCount] = [null, 0];
@@ -231,7 +231,7 @@ export class Follower {
   /** Finds the objects that the target has lost, which no change would ever name. */
   private async checkPeriodically(): Promise<void> {
     const { clock } = this.plan;
-    for (let tookMs = 0; ; ) {
+    for (let tookMs = 0; ;) {
       await clock.pause(Math.max(CHECK_WAIT_MS_MIN, CHECK_WAIT_FACTOR * tookMs));
       this.signal.throwIfAborted();
       if (this.isComparing) continue;

@@ -78,7 +78,7 @@ export async function* listSelectedPages(
   for (let at = 0; at < objects.length; at += REQUEST_KEYS_MAX)
     yield objects.slice(at, at + REQUEST_KEYS_MAX).map((entry) => ({ ...entry, versionId: null }));
   for (const { key, kind } of chosen.filter(isListed))
-    for (let from: StringMap | null = {}; from !== null; ) {
+    for (let from: StringMap | null = {}; from !== null;) {
       signal.throwIfAborted();
       const page = await listPage(
         { bucket, prefix: key, hasVersions },

@@ -242,7 +242,7 @@ export const may = (action: AccountAction): boolean => requireSession().actions.
 export async function callS3(call: ConsoleCall, keys?: SigningKeys): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
   const { accessKey } = keys ?? requireSession();
-  for (let failedMs: number | undefined; ; ) {
+  for (let failedMs: number | undefined; ;) {
     const signer = keys ?? requireSession();
     // Somebody else may have signed in since the last attempt.
     if (signer.accessKey !== accessKey) throw new Error(SIGNED_OUT);

@@ -129,7 +129,7 @@ function Records({ bucket, name }: Named): JSX.Element {
     const end = before ?? (await fetchAudit(bucket)).count;
     const start = Math.max(0, end - SCANNED_RECORDS);
     const items: AuditRecord[] = [];
-    for (let from = start; from < end; ) {
+    for (let from = start; from < end;) {
       const { records } = await fetchAudit(bucket, { from: String(from) });
       items.push(...records.filter(({ key, seq }) => key === name && seq < end));
       from = (records.at(-1)?.seq ?? end) + 1;

@@ -90,7 +90,7 @@ function Size({ bucket }: Props): JSX.Element {
     };
     // Repeat until the quota is set: the node must first count the bucket's usage, a part with each
     // request.
-    for (let isSet = false; !isSet; )
+    for (let isSet = false; !isSet;)
       ({ isSet } = await callAdmin<{ isSet: boolean }>("quota", body));
   };
   const edit = requireSession().token !== null && (

@@ -275,7 +275,7 @@ async function* linesFrom(
   signal: AbortSignal,
   admit: () => void,
 ): AsyncGenerator<Uint8Array> {
-  for (let place = first; ; ) {
+  for (let place = first; ;) {
     for (let piece = place.unsent.shift(); piece !== undefined; piece = place.unsent.shift())
       yield piece;
     const after = place.upTo;

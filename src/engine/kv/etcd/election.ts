@@ -95,7 +95,7 @@ export function observeElection(
   let isBegun = false;
   const follow = async (request: EtcdMessage): Promise<void> => {
     const queue = lockQueueSpan(request);
-    for (let next = 0, reported = 0; !closed.signal.aborted; ) {
+    for (let next = 0, reported = 0; !closed.signal.aborted;) {
       const { header, revision, kv } = await firstIn(request, next, delegate);
       if (kv !== undefined && (next > 0 || numberField(kv["mod_revision"]) !== reported))
         outlet.send({ header, kv });

@@ -39,7 +39,7 @@ export const hashKvRead: LargeRead<{ readonly revision: number }, Hashed | KvFau
     const meter = new WorkBudget(STEP_ROWS, STEP_BYTES);
     const reading = findRange(range, source, meter, { found });
     try {
-      for (let hash = 0; ; ) {
+      for (let hash = 0; ;) {
         const step = reading.next();
         for (const part of splitIntoParts(
           step.done === true ? step.value.heads : found.take(),

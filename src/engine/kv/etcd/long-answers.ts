@@ -150,7 +150,7 @@ function* keyValuesOf(source: KvView, heads: readonly KeyState[]): ReadSteps<Key
   const revisions = heads.map(({ modRevision }) => modRevision);
   const places = revisions.map((_, at) => at);
   places.sort((a, b) => (revisions[a] as number) - (revisions[b] as number));
-  for (let count = 0; count < places.length; ) {
+  for (let count = 0; count < places.length;) {
     const at = places[count] as number;
     const head = heads[at] as KeyState;
     kvs[at] = keyValueOf(head, head.value ?? valueAt(source, head.key, head.modRevision));

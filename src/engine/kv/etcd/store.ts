@@ -97,7 +97,7 @@ async function beginningOf(
   answer: AsyncIterator<Uint8Array>,
 ): Promise<{ parts: Uint8Array[]; isWhole: boolean }> {
   const parts: Uint8Array[] = [];
-  for (let bytes = 0; bytes < AHEAD_BYTES; ) {
+  for (let bytes = 0; bytes < AHEAD_BYTES;) {
     const step = await answer.next();
     if (step.done === true) return { parts, isWhole: true };
     parts.push(step.value);

@@ -143,7 +143,7 @@ function* bundleAnswer(
     return { bundle, order: reader.orderHashes(at, end), end };
   };
   const parts: Uint8Array[] = [];
-  for (let first = from; first < to; ) {
+  for (let first = from; first < to;) {
     const { bundle, order, end } = read(first);
     const hashes = yield* leafHashesInSteps(bundle);
     for (let at = 0; at < order.length; at++)

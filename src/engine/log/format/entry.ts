@@ -71,7 +71,7 @@ export function bundleOffsets(bundle: Uint8Array): Uint32Array {
   const guess = bundle.length === 0 ? 0 : Math.ceil(bundle.length / recordEnd(bundle, 0));
   let offsets = new Uint32Array(1 + Math.min(guess, GUESS_COUNT_MAX));
   let count = 0;
-  for (let at = 0; at < bundle.length; ) {
+  for (let at = 0; at < bundle.length;) {
     at = recordEnd(bundle, at);
     if (++count === offsets.length) offsets = larger(offsets);
     offsets[count] = at;

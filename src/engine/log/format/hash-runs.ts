@@ -195,7 +195,7 @@ function lookUp(
   last.set(search.hashes.subarray(i * HASH_BYTES, i * HASH_BYTES + PREFIX_BYTES));
   const lowest = blockKey(at, run.id, NO_BYTES);
   let first: DataView | null = null;
-  for (let below: Uint8Array | null = keySuccessor(blockKey(at, run.id, last)); below !== null; ) {
+  for (let below: Uint8Array | null = keySuccessor(blockKey(at, run.id, last)); below !== null;) {
     const to: Uint8Array = below;
     below = null;
     for (const [key, value] of snap.range("log", lowest, to, { reverse: true, limit: 1 })) {

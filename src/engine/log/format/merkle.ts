@@ -96,7 +96,7 @@ export function* leafHashesInSteps(bundle: Uint8Array): Generator<number, Uint8A
 export function leafHashesAt(bundle: Uint8Array, offsets: Uint32Array): Uint8Array {
   const count = offsets.length - 1;
   const hashes = new Int32Array(count * HASH_WORDS);
-  for (let from = 0; from < count; ) {
+  for (let from = 0; from < count;) {
     const to = stagedEnd(offsets, from);
     const start = offsets[from] as number;
     leafInput.set(

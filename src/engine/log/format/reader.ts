@@ -79,7 +79,7 @@ export class LogReader {
   /** Reads leaf hashes `[from, to)`, 32 bytes each. Throws LOG_RANGE if they are not all stored. */
   orderHashes(from: number, to: number): Uint8Array {
     const hashes = new Uint8Array(Math.max(0, to - from) * HASH_BYTES);
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const n = Math.floor(at / TILE_WIDTH);
       const end = Math.min(to, (n + 1) * TILE_WIDTH);
       hashes.set(
@@ -161,7 +161,7 @@ export class LogReader {
     take: (run: Uint8Array, left: number, offsets: Uint32Array | null) => void,
   ): number {
     let at = from;
-    for (let room = bytesMax; at < to; ) {
+    for (let room = bytesMax; at < to;) {
       const end = Math.min(to, (Math.floor(at / BUNDLE_WIDTH) + 1) * BUNDLE_WIDTH);
       const { found, offsets } = this.records(at, end, room);
       // Avoid splitting a bundle: the receiver would store its first part as single rows, and soon
@@ -244,7 +244,7 @@ export class LogReader {
    */
   private edgeOver(from: number, to: number): MerkleEdge {
     const nodes: Uint8Array[] = [];
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const level = levelBelow(to - at);
       nodes.push(this.nodeAt(level, at / 2 ** level));
       at += 2 ** level;
@@ -278,7 +278,7 @@ export class LogReader {
       this.lastPath[path.length] = { from, to, root };
       path.push(root);
     };
-    for (let from = 0, to = size; to - from > 1; ) {
+    for (let from = 0, to = size; to - from > 1;) {
       const middle = split(from, to);
       if (index < middle) {
         addSibling(middle, to);

@@ -219,7 +219,7 @@ async function checkLeaves(walk: Walk, n: number, { bundle, tile }: Leaves): Pro
     );
   }
   if (tile.length < TILE_WIDTH * HASH_BYTES) walk.rightEdge[0] = tile;
-  for (let from = 0; from < hashes.length; ) {
+  for (let from = 0; from < hashes.length;) {
     const next = walk.older[0]; // this older head's root is known when the tree reaches its size
     const room = next === undefined ? hashes.length : (next.size - walk.edge.size) * HASH_BYTES;
     const to = Math.min(hashes.length, from + room);

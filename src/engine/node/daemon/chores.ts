@@ -30,7 +30,7 @@ export class PeriodicJobs {
 
   private async run(everyMs: number, warning: string, work: () => Promise<unknown>): Promise<void> {
     const { signal } = this.closed;
-    for (let failures = 0; ; ) {
+    for (let failures = 0; ;) {
       if (failures > 0) await pause(Math.max(everyMs, RETRY_MS), signal);
       else await nextBeat(everyMs, signal, this.kind);
       if (signal.aborted) return;

@@ -43,7 +43,7 @@ class StoppedFile implements ImageFile {
 
   read(at: number, into: Uint8Array): void {
     this.withFile((fd) => {
-      for (let done = 0; done < into.length; ) {
+      for (let done = 0; done < into.length;) {
         const count = readSync(fd, into, done, into.length - done, at + done);
         if (count === 0) throw fileChangedError(this.path);
         done += count;

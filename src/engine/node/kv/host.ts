@@ -226,7 +226,7 @@ export class EtcdHost {
     const { node, replica } = this.parts;
     const urls = (): (string | null)[] =>
       allMembers(replica.map()).map(({ id }) => this.store.urlOf(id));
-    for (const untilMs = performance.now() + ANNOUNCED_MS; performance.now() < untilMs; ) {
+    for (const untilMs = performance.now() + ANNOUNCED_MS; performance.now() < untilMs;) {
       if (!urls().includes(null)) break;
       await sleep(MAINTAIN_MS / 4);
     }
@@ -247,7 +247,7 @@ export class EtcdHost {
     const { store, closed } = this;
     const self = node.self.name;
     let kind: JobKind = "watch";
-    for (let hasMore = false; !closed.signal.aborted; ) {
+    for (let hasMore = false; !closed.signal.aborted;) {
       if (!hasMore) await nextBeat(MAINTAIN_MS, closed.signal, kind);
       kind = "watch";
       hasMore = false;

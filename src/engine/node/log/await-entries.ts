@@ -26,7 +26,7 @@ export async function awaitEntries(
 ): Promise<Found | null> {
   const { merge } = port.node;
   const deadline = performance.now() + wait.timeoutMs;
-  for (let seenSize = -1; !signal.aborted; ) {
+  for (let seenSize = -1; !signal.aborted;) {
     const size = knownSize(port.disk, merge, wait.until);
     const found = size > seenSize ? await findAll(port.disk, merge, hashes, wait.until) : null;
     if (found !== null) return found;

@@ -113,7 +113,7 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
 
 /** Runs `steps` and yields to the event loop between batches. Each step reports its cost in entries. */
 async function runYielding<T>(steps: Iterator<number, T>): Promise<T> {
-  for (let count = 0; ; ) {
+  for (let count = 0; ;) {
     const step = steps.next();
     if (step.done === true) return step.value;
     count += step.value;
@@ -239,7 +239,7 @@ async function foundLines(
 ): Promise<Uint8Array[]> {
   const parts: Uint8Array[] = [];
   const countAtOnce = head === null ? LINES_AT_ONCE : PROOFS_AT_ONCE;
-  for (let at = 0, from = 0; at < indexes.length; ) {
+  for (let at = 0, from = 0; at < indexes.length;) {
     if (at > 0) await turn();
     using snap = disk.snapshot();
     const reader = new LogReader(snap, merge.log);

@@ -72,7 +72,7 @@ export async function makeFirstHead(
   totalMs: number,
   signal = new AbortController().signal,
 ): Promise<StepResult> {
-  for (const untilMs = performance.now() + totalMs; ; ) {
+  for (const untilMs = performance.now() + totalMs; ;) {
     const result = await runStep(
       node,
       { step: "init" },

@@ -76,7 +76,7 @@ export class S3Lanes implements LaneJobs {
   async serve(accepted: S3Client): Promise<void> {
     const server = this.servers.current;
     limitUnsentBytes(accepted);
-    for (let client: S3Client | null = accepted; client !== null; ) {
+    for (let client: S3Client | null = accepted; client !== null;) {
       const bulky: S3Client | null = client.pem === null ? await server.serve(client) : client;
       if (bulky === null) return;
       const moved: S3Client = { ...bulky, isLast: server.isClosed };

@@ -40,7 +40,7 @@ export async function copyRowBatches(
 ): Promise<number> {
   const block = new RowBlock();
   let count = 0;
-  for (let from: Uint8Array | null = FIRST_KEY; from !== null; ) {
+  for (let from: Uint8Array | null = FIRST_KEY; from !== null;) {
     from = rows.fill(block, from, COPY_LIMITS, () => {});
     if (block.count === 0) break;
     count += block.count;
@@ -89,7 +89,7 @@ export async function writeCompactedCopy<Name extends string>(
         });
     }
     const catchUp = async (): Promise<void> => {
-      for (let before = Number.POSITIVE_INFINITY; ; ) {
+      for (let before = Number.POSITIVE_INFINITY; ;) {
         const commits = await changed.copyAgain(source, copy, onChunk);
         if (commits <= LAST_PASS_COMMITS || commits >= before) return;
         before = commits;

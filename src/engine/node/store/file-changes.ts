@@ -31,7 +31,7 @@ export type FileCalls = {
 export const fileCalls: FileCalls = {
   open,
   async write(file, bytes, at) {
-    for (let done = 0; done < bytes.length; )
+    for (let done = 0; done < bytes.length;)
       done += (await file.write(bytes, done, bytes.length - done, at + done)).bytesWritten;
   },
   truncate: (file, length) => file.truncate(length),

@@ -16,7 +16,7 @@ function run(job: FlushJob): boolean {
   if (job[0] === "reserve") return fallocate(job[1], "reserve", job[2], job[3]);
   const [, fd, writes] = job;
   for (const [bytes, at] of writes)
-    for (let done = 0; done < bytes.length; )
+    for (let done = 0; done < bytes.length;)
       done += writeSync(fd, bytes, done, bytes.length - done, at + done);
   fdatasyncSync(fd);
   return true;

@@ -87,7 +87,7 @@ export function recoverJournal(path: string): RecoveredJournal {
 /** Why the records in `[0, end)` of a file cannot be read back, or null if they can. */
 export function journalFaultBefore(path: string, end: number): string | null {
   const bytes = readOr(path);
-  for (let at = 0; at < end; ) {
+  for (let at = 0; at < end;) {
     const record = decodeRecord(bytes, at);
     if (record === null) return `${path}: the record at ${at} is damaged`;
     at = record.end;

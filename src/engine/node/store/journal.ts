@@ -99,7 +99,7 @@ export type JournalCalls = {
 export const journalCalls: JournalCalls = {
   open: (path) => openSync(path, "r+"),
   write: (fd, bytes, at) => {
-    for (let done = 0; done < bytes.length; )
+    for (let done = 0; done < bytes.length;)
       done += writeSync(fd, bytes, done, bytes.length - done, at + done);
   },
   datasync: promisify(fdatasync),

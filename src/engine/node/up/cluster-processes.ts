@@ -134,7 +134,7 @@ export class ClusterProcesses {
     const config = await loadNode(node.dir);
     this.trust.use(config);
     this.logUrls.set(node.id, urlOf(config, node.log));
-    for (const deadline = readyDeadline(); ; ) {
+    for (const deadline = readyDeadline(); ;) {
       const missing = await missingOf(urlOf(config, node.admin), config, this.trust);
       if (missing === null) return;
       if (this.isStopping) throw stoppingError();
@@ -239,7 +239,7 @@ export class ClusterProcesses {
 
   private async pushHead(node: NodeConfig): Promise<void> {
     if (await this.allServeHead(ASK_EVERY_MS)) return;
-    for (const untilMs = performance.now() + HEAD_MS; ; ) {
+    for (const untilMs = performance.now() + HEAD_MS; ;) {
       const { error, notes } = await runStep(
         node,
         { step: "dist" },

@@ -145,7 +145,7 @@ function* untilFollowed(
   const nodes = deps.cluster.nodes.filter(({ id }) =>
     before.some((each) => each.id === id && isUp(each)),
   );
-  for (const untilMs = deps.monotonicMs() + FOLLOW_MS; ; ) {
+  for (const untilMs = deps.monotonicMs() + FOLLOW_MS; ;) {
     const answers = yield* statusesOf(deps, nodes, STATUS_MS);
     const behind = answers.filter(({ value }) => value?.log?.epoch === epoch);
     if (behind.length === 0 || deps.monotonicMs() > untilMs || deps.terminal.isCancelled())

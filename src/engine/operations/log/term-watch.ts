@@ -124,7 +124,7 @@ export class TermWatch {
     if (no !== null) throw new EngineError(errorCodeOf(no.code), no.detail);
     if (key !== null) deps.key.give(key);
     const size = yield* this.stand(backupquorum);
-    for (const untilMs = deps.monotonicMs() + FOLLOW_WAIT_MS; deps.config().epoch === epoch; ) {
+    for (const untilMs = deps.monotonicMs() + FOLLOW_WAIT_MS; deps.config().epoch === epoch;) {
       if (deps.isStopping() || deps.monotonicMs() > untilMs)
         throw new EngineError(
           "TIMEOUT",

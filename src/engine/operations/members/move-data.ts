@@ -168,7 +168,7 @@ export function* moveMirrors(
 ): Task {
   const [status] = (yield* statusesByName(others)).values();
   const zones = new Map(Object.entries(status?.paxos?.zones ?? {}));
-  for (let isMoved = true; isMoved; ) {
+  for (let isMoved = true; isMoved;) {
     isMoved = false;
     const volumes = [...(yield* fetchVolumes(others))];
     for (const [at, volume] of volumes.entries()) {

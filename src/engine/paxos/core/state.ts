@@ -38,12 +38,7 @@ import type { ClusterMap } from "../cluster/cluster-map.ts";
 import type { RowOverlay } from "../services/overlay.ts";
 
 export type PaxosPhase =
-  | "looking"
-  | "electing"
-  | "collecting"
-  | "leading"
-  | "following"
-  | "syncing";
+  "looking" | "electing" | "collecting" | "leading" | "following" | "syncing";
 
 /** A Paxos version that is not yet known to be chosen here: accepted, or about to be learned. */
 export type PaxosEntry = {

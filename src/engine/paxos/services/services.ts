@@ -314,7 +314,7 @@ export const historyVersion = (row: Uint8Array): number => readU64be(row, 1) ?? 
 /** The keys that a history row lists as changed, in batch order. */
 export function changedKeysOf(row: Uint8Array): Uint8Array[] {
   const names: Uint8Array[] = [];
-  for (let at = 9; at + 3 <= row.length; ) {
+  for (let at = 9; at + 3 <= row.length;) {
     const end = at + 3 + (((row[at + 1] ?? 0) << 8) | (row[at + 2] ?? 0));
     names.push(row.subarray(at + 3, end));
     at = end;

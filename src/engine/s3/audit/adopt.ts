@@ -71,7 +71,7 @@ function* adopt(deps: S3Deps, hash: VersionHasher, bucketId: number, audit: Audi
   }
   const fixed = { bucket: bucketId, prefix: "", delimiter: "", countMax: PAGE_VERSIONS };
   let isComplete = true;
-  for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ; ) {
+  for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ;) {
     const { entries, next } = deps.read((rows) => listVersions(rows, query));
     for (const { key, row, head } of entries) {
       if (hasAuditRecord(audit, objectRow.decode(row.value))) continue;

@@ -129,7 +129,7 @@ function drawIds(ranges: readonly BootRange[], seed: number): ChunkId[] {
 }
 
 function* bootRanges(deps: S3Deps): Task<BootRange[]> {
-  for (const ranges: BootRange[] = []; ; ) {
+  for (const ranges: BootRange[] = []; ;) {
     const start = rowKeys.chunksOf((ranges.at(-1)?.boot ?? 0) + 1);
     const row = deps.read((rows) => rows.first(prefixes.chunk, start));
     if (row === null) return ranges;

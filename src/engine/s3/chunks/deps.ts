@@ -161,7 +161,7 @@ export function* scanPages(
   work: (page: readonly S3Row[]) => Task<void>,
   first: Uint8Array = prefix,
 ): Task<void> {
-  for (let from = first; ; ) {
+  for (let from = first; ;) {
     const page = deps.read((rows) => rows.page(prefix, from, PAGE_ROWS));
     yield* work(page);
     const last = page[PAGE_ROWS - 1];

@@ -66,7 +66,7 @@ function pageOf<Entry extends ListedObject>(
   let passedCount = 0;
   const isFound = search === undefined ? null : nameSearch(prefix, search);
   let skipped = null as string | null;
-  for (let isDone = countMax === 0; !isDone; ) {
+  for (let isDone = countMax === 0; !isDone;) {
     isDone = true;
     for (const entry of source(skipped)) {
       const at: number = delimiter === "" ? -1 : entry.key.indexOf(delimiter, prefix.length);

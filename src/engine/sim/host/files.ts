@@ -180,7 +180,7 @@ export class SimFiles implements Files {
     const content = this.contentOf(file);
     const end = Math.min(at + length, content?.size ?? 0);
     if (end > at) content?.base?.read(at, into.subarray(offset, offset + end - at));
-    for (let from = at; from < end; ) {
+    for (let from = at; from < end;) {
       const within = from % PAGE_BYTES;
       const bytes = Math.min(end - from, PAGE_BYTES - within);
       const page = content?.pages.get(Math.floor(from / PAGE_BYTES));
@@ -194,7 +194,7 @@ export class SimFiles implements Files {
 
   writeNow(file: string, at: number, bytes: Uint8Array): boolean {
     const inode = this.open(file);
-    for (let done = 0; done < bytes.length; ) {
+    for (let done = 0; done < bytes.length;) {
       const number = Math.floor((at + done) / PAGE_BYTES);
       const within = (at + done) % PAGE_BYTES;
       const length = Math.min(bytes.length - done, PAGE_BYTES - within);

@@ -147,7 +147,7 @@ function answerOf(
  */
 function pathTo(causes: CausalLog, end: TracedEvent, command: TracedEvent): TracedEvent[] {
   const path: TracedEvent[] = [];
-  for (let event: TracedEvent | null = end; event !== null && event.number > command.number; ) {
+  for (let event: TracedEvent | null = end; event !== null && event.number > command.number;) {
     path.push(event);
     if (isPeriodic(event)) break;
     event = causes.at(event.cause === command.number ? event.number - 1 : event.cause);

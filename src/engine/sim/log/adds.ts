@@ -25,7 +25,7 @@ export class AddTracker {
   }
 
   check(): string | null {
-    for (let i = 0; i < this.open.length; ) {
+    for (let i = 0; i < this.open.length;) {
       const call = this.open[i] as ClientCall<MergeReply>;
       if (call.state === "waiting") {
         i++;

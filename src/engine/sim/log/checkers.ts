@@ -353,7 +353,7 @@ export class MergeCheckers {
     if (mergeRows.copy(snap, this.log).storedSize < head.size) return false;
     const reader = new LogReader(snap, this.log);
     const parts: Uint8Array[] = [];
-    for (let at = 0; at < head.size; ) {
+    for (let at = 0; at < head.size;) {
       const read = reader.entries(at, head.size, 1_024 * 1_024);
       parts.push(leafHashes(read.bundle));
       at = read.to;

@@ -294,7 +294,7 @@ function checkLog(snap: DiskSnapshot, config: MergeConfig, head: TreeHead): numb
 
 function checkEntries(reader: LogReader, size: number): Uint8Array {
   const leaves = new Uint8Array(size * 32);
-  for (let at = 0; at < size; ) {
+  for (let at = 0; at < size;) {
     const { bundle, to } = reader.entries(at, size, CHUNK_BYTES);
     const hashes = leafHashes(bundle);
     const order = reader.orderHashes(at, to);

@@ -74,7 +74,7 @@ export class PaxosClients {
 
   /** Checks the requests answered since the last event. */
   check(): string | null {
-    for (let at = 0; at < this.open.length; ) {
+    for (let at = 0; at < this.open.length;) {
       const each = this.open[at] as Open;
       const { state, body } = each.call;
       const isAhead = body?.kind === "kv.written" && body.version > this.checkers.newest;

@@ -166,7 +166,7 @@ export class Workload {
     const { world } = this.services.store;
     const isEachServed = (): boolean =>
       world.trace.started.length === 0 && this.clients.every((each) => isServed(each, sinceMs));
-    for (const endMs = world.nowMs + limitMs; world.nowMs < endMs && !isEachServed(); )
+    for (const endMs = world.nowMs + limitMs; world.nowMs < endMs && !isEachServed();)
       runFor(world, CLIENT_POLL_MS);
   }
 

@@ -288,7 +288,7 @@ function entriesOf(content: Uint8Array, given: GivenOptions): Uint8Array[] {
   if (!given.has("--pem") && !given.has("--lines")) return [content];
   if (given.has("--pem")) return [...certificatesOf(decodeText(content))];
   const lines: Uint8Array[] = [];
-  for (let at = 0; at < content.length; ) {
+  for (let at = 0; at < content.length;) {
     const found = content.indexOf(LF, at);
     const end = found < 0 ? content.length : found;
     lines.push(content.subarray(at, found > at && content[end - 1] === CR ? end - 1 : end));

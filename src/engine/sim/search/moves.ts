@@ -10,13 +10,7 @@ import { isRoutineMessage } from "../world/fold.ts";
 import type { Frame } from "../world/network.ts";
 
 export type MoveKind =
-  | "work"
-  | "repair"
-  | "wait"
-  | "order"
-  | "node-fault"
-  | "message-fault"
-  | "crash-point";
+  "work" | "repair" | "wait" | "order" | "node-fault" | "message-fault" | "crash-point";
 export type Move = { readonly kind: MoveKind; readonly line: string };
 
 /** Messages arrive within this time, and no election begins. */

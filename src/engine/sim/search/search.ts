@@ -99,7 +99,7 @@ export class Search {
   private *randomPlans(): Strategy {
     const rng = prng(1);
     const first = this.extensionsOf([], this.player.play([], this.stops));
-    for (let plan: Plan = [], extensions = first; ; ) {
+    for (let plan: Plan = [], extensions = first; ;) {
       if (extensions.length === 0 || plan.length === this.limits.depth)
         [plan, extensions] = [[], first];
       const groups = [...Map.groupBy(extensions, ({ move }) => move.kind)];

@@ -39,7 +39,7 @@ export async function shrinkSeed(
     violation: whole,
   };
   let tries = 0;
-  for (let parts = 2; best.actions.length > 0 && tries < TRIES_MAX; ) {
+  for (let parts = 2; best.actions.length > 0 && tries < TRIES_MAX;) {
     const size = Math.ceil(best.actions.length / parts);
     let smaller: typeof best | null = null;
     // Try removing the last actions first, since those after the violation never matter.
@@ -104,7 +104,7 @@ function runOn(area: Area, { seed, ...bounds }: Wanted, tape: ActionRecording): 
 /** Formats action numbers as the command accepts them, such as `3,17..20`. */
 export function printActions(actions: readonly number[]): string {
   const parts: string[] = [];
-  for (let at = 0; at < actions.length; ) {
+  for (let at = 0; at < actions.length;) {
     const from = actions[at] as number;
     let to = from;
     while (actions[at + 1] === to + 1) to = actions[++at] as number;

@@ -66,7 +66,7 @@ type Comparing = { readonly mirrors: readonly string[] | null; readonly repairs:
 /** Reads the data of the whole volume on each mirror. */
 function* compare(node: VolumeNode, map: VolumeMap, how: Comparing): Task<MirrorComparison> {
   const total = newComparison(map.sizeBytes);
-  for (let [first, end] = [0, 1]; first < end; ) {
+  for (let [first, end] = [0, 1]; first < end;) {
     const command = { kind: "compare", first, isDeep: true, ...how } as const;
     const region = (yield* commandOwner(node, map.name, command, SETTLE_MS / 2)) as CompareResult;
     addRegion(total, region);
@@ -144,7 +144,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
         words.endsWithStart(),
         `volume flatten ${name}`,
         function* (node): Task {
-          for (let isFlat = false; !isFlat; )
+          for (let isFlat = false; !isFlat;)
             ({ isFlat } = yield* flattenVolume({ node, name, timeoutMs: SETTLE_MS }));
         },
       );

@@ -124,7 +124,7 @@ export class Trial {
         clients.every(isServed) &&
         !this.open.isWaiting() &&
         this.subjects().every(([subject, progress]) => subject.isSettled(progress)));
-    for (const endMs = world.nowMs + OUTCOME_WAIT_MS; world.nowMs < endMs && !isOver(); )
+    for (const endMs = world.nowMs + OUTCOME_WAIT_MS; world.nowMs < endMs && !isOver();)
       runFor(world, CLIENT_POLL_MS);
 
     const isCut = world.violations.length > violationCount;

@@ -47,7 +47,7 @@ export function wasDiskFull(
 /** Writes `length` zeros or throws. After a short write, the next write reports the reason. */
 function writeZeros(fd: number, start: number, length: number): void {
   const block = new Uint8Array(PROBE_BYTES);
-  for (let at = 0; at < length; ) at += writeSync(fd, block, 0, block.length, start + at);
+  for (let at = 0; at < length;) at += writeSync(fd, block, 0, block.length, start + at);
 }
 
 export const fileBytesOf = (path: string): number => statSync(path).size;

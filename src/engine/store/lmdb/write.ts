@@ -193,7 +193,7 @@ function deleteRange(db: LmdbHandle, from: Uint8Array, to: Uint8Array, onErased:
     db.clearSync(); // page by page instead of key by key: a store is emptied before a copy
     return;
   }
-  for (let full = true; full; ) {
+  for (let full = true; full;) {
     const keys = Array.from(db.getKeys({ start, end: to, limit: RANGE_KEYS_MAX }));
     for (const key of keys) {
       void db.remove(key);

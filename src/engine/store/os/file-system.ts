@@ -125,7 +125,7 @@ export function nextDataIn(fd: number, at: number): number {
 /** The ranges `[from, to)` of a file that are not holes. All of it, if the system cannot tell. */
 export function dataRangesIn(fd: number, size: number): [from: number, to: number][] {
   const ranges: [number, number][] = [];
-  for (let from = nextDataIn(fd, 0); from < size; ) {
+  for (let from = nextDataIn(fd, 0); from < size;) {
     const hole = Number(libc?.lseek(fd, from, SEEK_HOLE) ?? size);
     const to = hole > from ? Math.min(hole, size) : size;
     ranges.push([from, to]);

@@ -128,7 +128,7 @@ export function* listSnapshots(
   const map = yield* findMap(node, name);
   function* heldBy({ id, sizeBytes }: Snapshot): Task<number | null> {
     let blocks = 0;
-    for (let first = 0; first * BLOCK_BYTES < sizeBytes; ) {
+    for (let first = 0; first * BLOCK_BYTES < sizeBytes;) {
       if (!countsSpace || host.monotonicMs() >= untilMs) return null;
       const reply = yield* tryOwnerCommand(node, map, { kind: "held", id, first }, OWNER_CALL_MS);
       if (typeof reply === "string") return null;

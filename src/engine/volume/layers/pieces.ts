@@ -95,7 +95,7 @@ function extentsOf(
   const extents: { kind: number; count: number }[] = [];
   let [at, end] = [0, first + (below?.[0]?.count ?? 0)];
   for (const piece of pieces)
-    for (let block = piece.first; block < piece.first + piece.count; ) {
+    for (let block = piece.first; block < piece.first + piece.count;) {
       let [kind, count] = [piece.kind, piece.first + piece.count - block];
       if (piece.layer === null && below !== null) {
         while (end <= block && at < below.length) end += below[++at]?.count ?? 0;

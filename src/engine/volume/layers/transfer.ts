@@ -142,7 +142,7 @@ export function* writeBytes(
   const pieces = piecesOf(offset, data.length, map.sizeBytes, WRITE_BLOCKS_MAX);
   const gateway = node.gatewayOf(map);
   const connection = gateway.join("admin port", "admin");
-  for (const untilMs = host.monotonicMs() + timeoutMs; connection.state === "joining"; ) {
+  for (const untilMs = host.monotonicMs() + timeoutMs; connection.state === "joining";) {
     if (host.monotonicMs() >= untilMs) connection.close();
     yield* sleep(host, 1, "transfer");
     gateway.uplink.open();

@@ -273,7 +273,7 @@ export class Attachment {
         compareAt(words, index, lower(stampAt(words, index))) > 0
       );
     };
-    for (let block = 0; block < END_BLOCK; ) {
+    for (let block = 0; block < END_BLOCK;) {
       yield* prefetchTable(store, block, base);
       yield* store.journal.prepare(0);
       if (this.isReplaced) return false;
@@ -323,7 +323,7 @@ export class Attachment {
     if (run.seq <= before || (ahead.size > 0 && ahead.has(run.seq))) return "already";
     let applied = before;
     if (run.seq === before + 1)
-      for (applied++; ahead.size > 0 && ahead.has(applied + 1); ) applied++;
+      for (applied++; ahead.size > 0 && ahead.has(applied + 1);) applied++;
     const status = store.put(run, "newer", applied);
     if (status === "nospace") return status;
     if (applied === before) ahead.add(run.seq);

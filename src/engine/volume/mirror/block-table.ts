@@ -146,7 +146,7 @@ export class BlockTable {
     const high = (Math.floor(seq / U32_RANGE) << 2) | kind;
     const isJournaled = kind === DATA && slot === null;
     let grown = kind === DATA ? count : 0;
-    for (let done = 0; done < count; ) {
+    for (let done = 0; done < count;) {
       const number = pageNumberOf(first + done);
       const page = this.change(first + done, run);
       const { words } = page;

@@ -61,7 +61,7 @@ export class Extents {
   freePlaces({ first, count }: BlockRange, synced: number): Placement[] | null {
     const places: Placement[] = [];
     let last: Placement | undefined;
-    for (let block = first; block < first + count; ) {
+    for (let block = first; block < first + count;) {
       const { words, slots, journalAt } = this.table.pageOf(block);
       if (pageNumberOf(block) === this.busyPage) return null;
       if (pageNumberOf(block) === this.swept?.page) return null;

@@ -97,7 +97,7 @@ export class FolderCopy {
   }
 
   private *piecesWithData(file: string, size: number): Generator<number> {
-    for (let at = this.source.nextData(file, 0); at < size; ) {
+    for (let at = this.source.nextData(file, 0); at < size;) {
       const piece = Math.floor(at / PIECE_BYTES);
       yield piece;
       at = this.source.nextData(file, (piece + 1) * PIECE_BYTES);

@@ -61,7 +61,7 @@ export function* prefetchTable(
 /** Reads blocks with the IDs of the transactions that wrote them. A block with a bad checksum is `UNKNOWN`. */
 export function readBlockRuns(store: BlockStore, { first, count }: BlockRange): BlockRun[] {
   const runs: BlockRun[] = [];
-  for (let block = first; block < first + count; ) {
+  for (let block = first; block < first + count;) {
     const { words } = store.table.pageOf(block);
     const index = block & 255;
     const kind = kindAt(words, index);

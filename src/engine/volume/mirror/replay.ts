@@ -138,7 +138,7 @@ export function* recordsIn(
   const base = segment * segmentBytes;
   if ((yield* files.read(file, 0, buffer.bytes)) < 0)
     throw new EngineError("STORE_CORRUPT", `cannot read ${file}`);
-  for (let at = Math.max(0, replayFrom - base); at >= 0; ) {
+  for (let at = Math.max(0, replayFrom - base); at >= 0;) {
     const offset = base + at;
     const header = buffer.get(at, salt, offset);
     if (header === null) {

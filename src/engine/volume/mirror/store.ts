@@ -221,7 +221,7 @@ export class BlockStore {
    */
   read(first: number, count: number, target: Uint8Array, at: number): number[] | null {
     let bad: number[] | null = null;
-    for (let block = first; block < first + count; ) {
+    for (let block = first; block < first + count;) {
       const stretch = this.stretchAt(block, first + count);
       const to = at + (block - first) * BLOCK_BYTES;
       // A read-ahead during an uncached write may have left old bytes in the cache, which are no damage.
@@ -244,7 +244,7 @@ export class BlockStore {
   readCached(range: BlockRange, target: Uint8Array, at: number): boolean {
     const { first, count } = range;
     if (!this.table.isInCache(range)) return false;
-    for (let block = first; block < first + count; ) {
+    for (let block = first; block < first + count;) {
       const stretch = this.stretchAt(block, first + count);
       if (!this.readStretch(stretch, target, at + (block - first) * BLOCK_BYTES, "readCached"))
         return false;
@@ -259,7 +259,7 @@ export class BlockStore {
     const reads: Future<number>[] = [];
     for (const range of ranges) {
       yield* this.table.prefetch(range);
-      for (let block = range.first; block < range.first + range.count; ) {
+      for (let block = range.first; block < range.first + range.count;) {
         const { kind, file, at, count } = this.stretchAt(block, range.first + range.count);
         if (kind === DATA && files.readCached(file, at, UNUSED, 0, count * BLOCK_BYTES) === null)
           reads.push(files.read(file, at, UNUSED.subarray(0, count * BLOCK_BYTES)));

@@ -123,7 +123,7 @@ export class OwnerReads {
     const { owner } = this;
     const good: BlockRun[] = [];
     const damaged: { peer: Peer; link: number; runs: BlockRun[] }[] = [];
-    for (let wanted = ranges; wanted.length > 0; ) {
+    for (let wanted = ranges; wanted.length > 0;) {
       const last = damaged.at(-1);
       const isLeft = (peer: Peer): boolean => !damaged.some((each) => each.peer === peer);
       if (last !== undefined && !owner.peers.some((peer) => peer.counts && isLeft(peer))) {

@@ -119,7 +119,7 @@ export function* countChanged(
   upTo: number,
 ): Task<number | null> {
   let blocks = 0;
-  for (let first = 0; first < endBlockOf(owner.map); ) {
+  for (let first = 0; first < endBlockOf(owner.map);) {
     const found = yield* scanClean(owner, reads, first, after, upTo);
     if (found === null) return null;
     blocks += blocksIn(found.ranges);
@@ -209,7 +209,7 @@ class Resyncing {
     // An interrupted resync has compared the content already.
     const byContent = this.peer.report?.isJoined === true;
     this.cut = window.newest;
-    for (let first = 0; first < END_BLOCK; ) {
+    for (let first = 0; first < END_BLOCK;) {
       const held = yield* this.scanHeld(first, this.base, LAST_STAMP);
       for (const span of coverWithSpans(
         held.ranges,
@@ -248,7 +248,7 @@ class Resyncing {
   /** Trims the blocks that no layer holds, where the clean mirrors have forgotten their trims. */
   private *trimDead(): Task {
     const { map, epoch } = this.owner;
-    for (let first = 0; first < END_BLOCK; ) {
+    for (let first = 0; first < END_BLOCK;) {
       const area = Math.floor(first / AREA_BLOCKS);
       const end = (area + 1) * AREA_BLOCKS;
       const dead = earlierStamp(deadStampOfArea(map, area), { epoch, seq: this.cut });
@@ -319,7 +319,7 @@ class Resyncing {
   }
 
   private *copyAll(scan: (first: number) => Task<Scanned | null>): Task {
-    for (let first = 0; first < endBlockOf(this.owner.map); ) {
+    for (let first = 0; first < endBlockOf(this.owner.map);) {
       const found = yield* scan(first);
       if (found === null) throw unavailable("no clean mirror answers");
       const batches = batchesOf(found.ranges, () => this.size.blocks);

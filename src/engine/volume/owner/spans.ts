@@ -17,7 +17,7 @@ export function* batchesOf(
   let batch: BlockRange[] = [];
   let room = 0;
   for (const { first, count } of ranges)
-    for (let done = 0; done < count; ) {
+    for (let done = 0; done < count;) {
       if (batch.length === 0) room = blocksMax();
       const taken = Math.min(room, count - done);
       batch.push({ first: first + done, count: taken });

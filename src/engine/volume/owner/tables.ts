@@ -26,7 +26,7 @@ export function* compareTables(
   stamps: Stamps,
 ): Task<boolean | Peer> {
   const volume = owner.map.id;
-  for (let first = 0; first < END_BLOCK; ) {
+  for (let first = 0; first < END_BLOCK;) {
     const from = first;
     const scans = yield* askBoth(owner, pair, "volume.ranges", (link) => {
       return { kind: "volume.scan", volume, link, first: from, ...stamps };

@@ -41,7 +41,7 @@ export function* takeOver(owner: OwnerState): Task<readonly AttachedMirror[] | n
     const answering = answersOf(owner).map(({ peer }) => peer.node);
     return addsSecondZone(host.layout().places, answering, node);
   };
-  for (let enoughMs: number | null = null; ; ) {
+  for (let enoughMs: number | null = null; ;) {
     yield* sleep(
       host,
       enoughMs === null && host.monotonicMs() - owner.startedMs > STRAGGLER_MS

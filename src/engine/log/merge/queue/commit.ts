@@ -115,7 +115,7 @@ function joinEntries(batch: QueueBatch, got: readonly number[]): Uint8Array {
     total += (batch.to[candidate] as number) - (batch.from[candidate] as number);
   const bundle = new Uint8Array(total);
   let at = 0;
-  for (let i = 0; i < got.length; ) {
+  for (let i = 0; i < got.length;) {
     const first = got[i++] as number;
     let end = batch.to[first] as number;
     while (

@@ -501,7 +501,7 @@ function withdrawBundles(state: FetchState, snap: Snapshot): FetchEffect[] {
   if (start.kind !== "ok" || state.lastTicket > 0) return [];
   const { header, end } = start.value;
   const passed = cursorForFile(readCursor(snap, config.log, storage), header);
-  for (let offset = passed?.offset ?? end; ; ) {
+  for (let offset = passed?.offset ?? end; ;) {
     const range = { offset, limit: state.endOffset, countMax: SCAN_COUNT };
     const lines = readQueueLines(snap, config, storage, range);
     if (lines.count === 0) return [];

@@ -139,7 +139,7 @@ type Line = { readonly seq: number; count: number; bytes: number };
 export function encodeQueueLines(storage: string, items: ListedEntries): Uint8Array {
   const countMax = items.isBundled === true ? BUNDLED_COUNT_MAX : 1;
   const lines: Line[] = [];
-  for (let i = 0; i < items.bytes.length; ) {
+  for (let i = 0; i < items.bytes.length;) {
     const line = { seq: items.firstSeq + i, count: 0, bytes: 0 };
     for (; i < items.bytes.length && line.count < countMax; i++, line.count++) {
       const bytes = line.bytes + (items.bytes[i] as number);

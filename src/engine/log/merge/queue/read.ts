@@ -129,7 +129,7 @@ export function readBatch(
   const batch = emptyBatch(Math.min(QUEUE_BATCH_COUNT_MAX, unread), state.monotonicMs);
   const reader = new LogReader(snap, state.config.log);
   if (!state.hasRequestedHeld) retryHeld(state, batch, snap, reader);
-  for (let progress = true; progress; ) {
+  for (let progress = true; progress;) {
     progress = false;
     for (let source = 0; source < state.sources.length; source++) {
       const room = Math.min(

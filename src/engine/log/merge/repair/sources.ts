@@ -72,7 +72,7 @@ export class RepairSources {
     const { config } = this.run;
     const wanted = new WantedEntries(hashes);
     for (const peer of this.copies) {
-      for (let at = from; !wanted.isComplete && at < from + wanted.count; ) {
+      for (let at = from; !wanted.isComplete && at < from + wanted.count;) {
         const range = { from: at, to: from + wanted.count };
         const count = wanted.offer(yield* this.piece(peer, { what: PIECE_KIND.entries, ...range }));
         if (count === 0) break;
@@ -82,7 +82,7 @@ export class RepairSources {
     if (!wanted.isComplete) this.offerOwnRows(from, wanted);
     const storages = config.self === config.primary ? config.storages : [config.self];
     for (const storage of storages)
-      for (let left = Number.POSITIVE_INFINITY; !wanted.isComplete && wanted.leftCount < left; ) {
+      for (let left = Number.POSITIVE_INFINITY; !wanted.isComplete && wanted.leftCount < left;) {
         left = wanted.leftCount;
         wanted.offer(yield* this.pending(storage, wanted.leftHashes()));
       }

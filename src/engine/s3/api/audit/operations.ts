@@ -119,7 +119,7 @@ export async function getProof(call: S3Call): Promise<S3Response> {
   }));
   requireRecordAccess(permissions, [utf8(record)]);
   const { deps } = services.table;
-  for (const untilMs = deps.monotonicMs() + PROOF_WAIT_MS; deps.monotonicMs() < untilMs; ) {
+  for (const untilMs = deps.monotonicMs() + PROOF_WAIT_MS; deps.monotonicMs() < untilMs;) {
     const { proof } = await toPromise(services.log.find([leafHash(leaf)], true));
     if (proof !== "")
       return textResponse(objectProofText({ record, parts, leaf: fromUtf8(leaf), proof }));

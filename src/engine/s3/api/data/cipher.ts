@@ -81,7 +81,7 @@ export class Encryptor {
 
   /** Encrypts more data. Each piece that it yields is valid until the next one is asked for. */
   *add(data: Uint8Array): Generator<Uint8Array> {
-    for (let at = 0; at < data.length; ) {
+    for (let at = 0; at < data.length;) {
       if (this.cipher === null) {
         const nonce = this.random(NONCE_BYTES);
         const context = utf8(`${this.id}/${this.index++}`);

@@ -45,7 +45,7 @@ async function totalsOf({ call }: AdminCall): Promise<object> {
   const { table } = call.services;
   const untilMs = table.deps.monotonicMs() + COUNTING_MS;
   const totals = { buckets: { count: 0 }, objects: { count: 0 }, usage: { size: 0 } };
-  for (let after = ""; ; ) {
+  for (let after = ""; ;) {
     const { buckets } = await toPromise(bucketNames(table, new URLSearchParams({ after })));
     if (buckets.length === 0) return totals;
     for (after of buckets) {

@@ -166,7 +166,7 @@ function* expireVersions(
   let keptCount = 0;
   const newer: Newer = { key: "", noncurrentCount: 0, modifiedMs: 0 };
   const fixed = { bucket: bucketId, prefix, delimiter: "", countMax: PAGE_VERSIONS };
-  for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ; ) {
+  for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ;) {
     const { items, next, count } = deps.read((rows) => {
       const page = listVersions(rows, query);
       const due = (entry: ListedVersion): Deletion[] =>

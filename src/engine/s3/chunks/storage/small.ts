@@ -39,7 +39,7 @@ export class SmallChunks {
 
   /** Lists the IDs from `first` on, in pages. Chunks that are written meanwhile may be missed. */
   *pages(first: ChunkId = FIRST_CHUNK): Generator<readonly ChunkId[]> {
-    for (let from: Uint8Array = Uint8Array.fromHex(first); ; ) {
+    for (let from: Uint8Array = Uint8Array.fromHex(first); ;) {
       const keys = this.rows.keys(from, IDS_PER_PAGE);
       const last = keys.at(-1);
       if (last === undefined) return;

@@ -141,7 +141,7 @@ export class LayoutReader {
     const known = new Map<number, Uint8Array>();
     const waiting = new Map<Shard, Future<Uint8Array>>();
     let failure: EngineError | null = null;
-    for (let askedCount = firstCount; !wanted.every((position) => known.has(position)); ) {
+    for (let askedCount = firstCount; !wanted.every((position) => known.has(position));) {
       for (const shard of untried.splice(0, askedCount - known.size - waiting.size))
         waiting.set(shard, spawn(this.readShard(stripe, shard)));
       if (waiting.size === 0) throw undecodable(stripe, known.size, failure);

@@ -179,7 +179,7 @@ export class ChunkReader {
 
   /** Reads the blocks from a planned one up to `to`. After a failure it follows the chunk, if that has moved. */
   private *readRun({ span, index, located }: PlannedBlock, to: number): Task<Uint8Array[]> {
-    for (let sources = yield* located.sources; ; )
+    for (let sources = yield* located.sources; ;)
       try {
         return yield* this.layouts.read(span, index, to, sources);
       } catch (error) {

@@ -128,7 +128,7 @@ export class ChunkWriter {
 
   /** Appends a copy of the data. Waits while the window is full. */
   *write(data: Uint8Array): Task<void> {
-    for (let rest = data; rest.length > 0; ) {
+    for (let rest = data; rest.length > 0;) {
       // A full stripe is held until more data comes, because it may be the last one.
       if (this.stripe.isFull) {
         yield* this.drainTo(0, this.window);
@@ -290,7 +290,7 @@ export class ChunkWriter {
     const { deps, ackCount } = this;
     const sinceMs = deps.monotonicMs();
     let deadlineMs: number | null = null;
-    for (let limit = count; ; ) {
+    for (let limit = count; ;) {
       // The window grows with the acks that come meanwhile.
       if (window !== undefined)
         limit = Math.max(limit, Math.ceil(window.blockCount / this.stripe.width) - 1);
