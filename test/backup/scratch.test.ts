@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ChunkList } from "../../src/engine/backup/chunk-list.ts";
 import { BlobIndex } from "../../src/engine/backup/repository/blob-index.ts";
 import {
@@ -110,10 +110,10 @@ test("without a folder for temporary files, a table stays in memory", () => {
   expect([scratch.take(100), scratch.memoryBytes]).toEqual([new Uint8Array(100), 100]);
 });
 
-test("property: keyed entries answer as a Map does, however their keys collide", () => {
+test("property: keyed entries answer as a Map does, however their keys collide", async () => {
   const keyOf = (n: number): Uint8Array => Uint8Array.of(0, 0, n % 7, 255, n >> 8, n);
   const adds = fc.array(fc.tuple(fc.nat(999), fc.boolean()), { maxLength: 1_200, size: "max" });
-  fc.assert(
+  await fc.assert(
     fc.property(adds, (all) => {
       const table = new ScratchHashTable(10, new ScratchSpace());
       const model = new Map<number, number>();

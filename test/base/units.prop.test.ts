@@ -4,7 +4,7 @@
  */
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { roundedDuration, sizeText } from "../../src/engine/base/text.ts";
 import {
   formatDuration,
@@ -16,8 +16,8 @@ import {
 
 const whole = fc.oneof(fc.nat(10_000), fc.maxSafeNat());
 
-test("printed, then parsed, is the same value", () => {
-  fc.assert(
+test("printed, then parsed, is the same value", async () => {
+  await fc.assert(
     fc.property(
       whole,
       (value) =>
@@ -26,7 +26,7 @@ test("printed, then parsed, is the same value", () => {
   );
 });
 
-test("a value and its unit multiply", () => {
+test("a value and its unit multiply", async () => {
   const unit = fc.constantFrom(
     ["ms", 1],
     ["s", 1_000],
@@ -34,7 +34,7 @@ test("a value and its unit multiply", () => {
     ["h", 3_600_000],
     ["", 1_000],
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.nat(1_000_000),
       unit,
@@ -48,7 +48,7 @@ test("a value and its unit multiply", () => {
     ["G", 1_073_741_824],
     ["", 1],
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.nat(1_000_000),
       size,
@@ -57,8 +57,8 @@ test("a value and its unit multiply", () => {
   );
 });
 
-test("a fraction is exact or refused", () => {
-  fc.assert(
+test("a fraction is exact or refused", async () => {
+  await fc.assert(
     fc.property(fc.nat(1_000), fc.nat(9_999), (whole, fraction) => {
       const digits = String(fraction).padStart(4, "0");
       const exact = fraction % 10 === 0 ? whole * 1_000 + fraction / 10 : null;
@@ -67,9 +67,9 @@ test("a fraction is exact or refused", () => {
   );
 });
 
-test("a count accepts only its own decimal text", () => {
-  fc.assert(fc.property(whole, (value) => parseCount(String(value)) === value));
-  fc.assert(
+test("a count accepts only its own decimal text", async () => {
+  await fc.assert(fc.property(whole, (value) => parseCount(String(value)) === value));
+  await fc.assert(
     fc.property(
       fc.string(),
       (text) => parseCount(text) === null || String(parseCount(text)) === text,
@@ -150,8 +150,8 @@ test.each([
   ["1y", 31_557_600_000],
 ])("the duration %s is %p ms", (text, ms) => expect(parseDuration(text)).toBe(ms));
 
-test("what is printed for people is read back, as exactly as it was printed", () => {
-  fc.assert(
+test("what is printed for people is read back, as exactly as it was printed", async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1_000, max: 2 ** 50 }), (value) => {
       expect(Math.abs(parseSize(sizeText(value))! / value - 1)).toBeLessThan(0.06);
       expect(Math.abs(parseDuration(roundedDuration(value))! / value - 1)).toBeLessThan(0.34);

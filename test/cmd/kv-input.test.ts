@@ -1,6 +1,6 @@
 /** What `cairn kv` refuses to write: nothing at all from a stdin that is closed, and words that are no text. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { escapeCell, parseEscapedKey } from "../../src/engine/client/kv.ts";
 import { COMPILED } from "../node/up-bench.ts";
@@ -37,8 +37,8 @@ test("a stdin longer than the largest value is not read to its end", () => {
   ]);
 });
 
-test("a key as a list prints it is accepted as input, whatever bytes it has", () => {
-  fc.assert(
+test("a key as a list prints it is accepted as input, whatever bytes it has", async () => {
+  await fc.assert(
     fc.property(
       fc.oneof(fc.uint8Array({ maxLength: 12 }), fc.string({ unit: "binary" }).map(utf8)),
       (key) => {

@@ -1,6 +1,6 @@
 /** `merge status` and `merge explain`: pictures, words, and what is made of answers that are not as expected. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
 import { drawBar, drawMerge, paintColours } from "../../src/cmd/merge/picture.ts";
 import {
@@ -53,8 +53,8 @@ const primary = (of: MergeView) => {
 };
 
 describe("bar", () => {
-  test("has the requested width, is full only when nothing is missing, and never shrinks", () => {
-    fc.assert(
+  test("has the requested width, is full only when nothing is missing, and never shrinks", async () => {
+    await fc.assert(
       fc.property(
         fc.nat(1_000),
         fc.nat(1_000),
@@ -75,8 +75,8 @@ describe("bar", () => {
     );
   });
 
-  test("the marker of a size is in the last cell of that size", () => {
-    fc.assert(
+  test("the marker of a size is in the last cell of that size", async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 1_000 }),
         fc.nat(1_000),
@@ -107,8 +107,8 @@ describe("picture", () => {
     ]);
   });
 
-  test("fits the terminal's width for any sizes, and colours do not change the text", () => {
-    fc.assert(
+  test("fits the terminal's width for any sizes, and colours do not change the text", async () => {
+    await fc.assert(
       fc.property(
         fc.nat(10_000_000),
         fc.nat(10_000_000),
@@ -245,9 +245,9 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
     );
   });
 
-  test("matches an entry-by-entry model for every set of nodes", () => {
+  test("matches an entry-by-entry model for every set of nodes", async () => {
     const sets = [[], ["a"], ["b"], ["c"], ["a", "b"], ["a", "c"], ["b", "c"], ["a", "b", "c"]];
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.nat(12),
         fc.nat(12),
@@ -290,9 +290,9 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
 });
 
 describe("answers", () => {
-  test("any answer of a node is refused, or gives a view that holds only validated values", () => {
+  test("any answer of a node is refused, or gives a view that holds only validated values", async () => {
     const field = fc.constantFrom("standings", "latch", "gate", "k", "notes", "currentSize");
-    fc.assert(
+    await fc.assert(
       fc.property(field, fc.oneof(fc.jsonValue(), fc.nat()), (name, value) => {
         const status = statusOf("a", { log: { merge: { ...merge, [name]: value } } });
         if (schemaErrorIn(nodeStatus, status) !== null) return;

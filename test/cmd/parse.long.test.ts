@@ -3,7 +3,7 @@
  * and what cannot be understood says what was meant.
  */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { Refusal } from "../../src/cmd/cli/refusal.ts";
 import { type CommandSpec, command, commonOptions } from "../../src/cmd/cli/spec.ts";
@@ -100,8 +100,8 @@ describe("every string option of every command keeps hostile values", () => {
       });
 });
 
-test("any text survives as a value and as an argument", () => {
-  fc.assert(
+test("any text survives as a value and as an argument", async () => {
+  await fc.assert(
     fc.property(fc.string({ unit: "binary" }), fc.string({ unit: "binary" }), (value, word) => {
       const { options, args } = parsed("merge", "fetch", `--storage=${value}`, "--", word);
       expect([options["storage"], args["first"]]).toEqual([value, word]);

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describeKey, parseKey, prefixRange } from "../../src/cmd/store/key.ts";
 import { concatBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { localKeys, logKeys } from "../../src/engine/store/keys.ts";
@@ -19,7 +19,7 @@ const textual = fc
   .filter((text) => text !== "")
   .map(utf8);
 
-test("every printed key parses back to the same bytes", () => {
+test("every printed key parses back to the same bytes", async () => {
   for (const [db, keys] of [
     ["log", fc.oneof(tagged, bytes(12))],
     [
@@ -31,7 +31,7 @@ test("every printed key parses back to the same bytes", () => {
       ),
     ],
   ] as const)
-    fc.assert(
+    await fc.assert(
       fc.property(keys, (key) => expect(parseKey(db, describeKey(db, key))).toEqual(key)),
       { numRuns: 2_000 },
     );
@@ -69,11 +69,11 @@ test("an invalid key is refused", () => {
   expect(() => parseKey("local", "two words")).toThrow("expected the form that");
 });
 
-test("a prefix's range holds exactly the keys with that prefix", () => {
+test("a prefix's range holds exactly the keys with that prefix", async () => {
   const key = fc
     .uint8Array({ minLength: 1, maxLength: 4 })
     .map((each) => each.map((byte) => (byte % 2 === 0 ? 255 : byte)));
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc
         .uint8Array({ maxLength: 3 })

@@ -3,7 +3,7 @@
  * `open` opens what an earlier `close` left there.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import type { CopiedRows, Op, WriteBatch } from "../../src/engine/base/effects.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
@@ -384,50 +384,44 @@ export function storeContract(title: string, make: () => Promise<StoreBench>): v
     "any batches leave what a sorted array holds, and the digest of the twin",
     async (store) => {
       await fc.assert(
-        fc.asyncProperty(
-          batchesArb,
-          fc.array(rangeArb, { maxLength: 4 }),
-          async (batches, ranges) => {
-            const twin = openMemoryStore();
-            const oracle = new SortedArray();
-            await store.commit([delRange("", new Uint8Array(4).fill(0xff))]);
-            for (const [version, batch] of batches.entries()) {
-              await Promise.all([store.commit(batch, version), twin.commit(batch, version)]);
-              oracle.apply(batch);
-            }
-            using snap = store.snapshot();
-            using other = twin.snapshot();
-            expect(hexRows(snap.iterate())).toEqual(hexRows(oracle.range()));
-            expect(Array.from(snap.checkedKeys(), (key) => key.toHex())).toEqual(
-              Array.from(snap.iterate(), ([key]) => key.toHex()),
+        fc.property(batchesArb, fc.array(rangeArb, { maxLength: 4 }), async (batches, ranges) => {
+          const twin = openMemoryStore();
+          const oracle = new SortedArray();
+          await store.commit([delRange("", new Uint8Array(4).fill(0xff))]);
+          for (const [version, batch] of batches.entries()) {
+            await Promise.all([store.commit(batch, version), twin.commit(batch, version)]);
+            oracle.apply(batch);
+          }
+          using snap = store.snapshot();
+          using other = twin.snapshot();
+          expect(hexRows(snap.iterate())).toEqual(hexRows(oracle.range()));
+          expect(Array.from(snap.checkedKeys(), (key) => key.toHex())).toEqual(
+            Array.from(snap.iterate(), ([key]) => key.toHex()),
+          );
+          for (const { from, to, reverse, limit } of ranges) {
+            const options = { reverse, ...(limit === null ? {} : { limit }) };
+            expect(hexRows(snap.iterate(from ?? undefined, to ?? undefined, options))).toEqual(
+              hexRows(
+                oracle.range(from ?? undefined, to ?? undefined, reverse, limit ?? undefined),
+              ),
             );
-            for (const { from, to, reverse, limit } of ranges) {
-              const options = { reverse, ...(limit === null ? {} : { limit }) };
-              expect(hexRows(snap.iterate(from ?? undefined, to ?? undefined, options))).toEqual(
-                hexRows(
-                  oracle.range(from ?? undefined, to ?? undefined, reverse, limit ?? undefined),
-                ),
-              );
-              expect(
-                Array.from(snap.keys(from ?? undefined, to ?? undefined), (key) => key.toHex()),
-              ).toEqual(
-                Array.from(oracle.range(from ?? undefined, to ?? undefined), ([key]) =>
-                  key.toHex(),
-                ),
-              );
-              expectScanned(snap, from ?? undefined, to ?? undefined);
-            }
-            expect(Array.from(snap.peekStored(), (row) => hexRows([row])).flat()).toEqual(
-              hexRows(snap.stored()),
-            ); // each read while it is lent
-            expect(inBlocks(snap)).toEqual(hexRows(snap.stored()));
-            for (const [key, value] of oracle.rows)
-              expect([snap.get(key), snap.peek(key)]).toEqual([value, value]);
-            expect(digestSnapshot(snap)).toEqual(digestSnapshot(other));
-            expect(hexRows(snap.stored())).toEqual(hexRows(other.stored()));
-            expect(store.stat().keyCount).toBe(oracle.rows.length);
-          },
-        ),
+            expect(
+              Array.from(snap.keys(from ?? undefined, to ?? undefined), (key) => key.toHex()),
+            ).toEqual(
+              Array.from(oracle.range(from ?? undefined, to ?? undefined), ([key]) => key.toHex()),
+            );
+            expectScanned(snap, from ?? undefined, to ?? undefined);
+          }
+          expect(Array.from(snap.peekStored(), (row) => hexRows([row])).flat()).toEqual(
+            hexRows(snap.stored()),
+          ); // each read while it is lent
+          expect(inBlocks(snap)).toEqual(hexRows(snap.stored()));
+          for (const [key, value] of oracle.rows)
+            expect([snap.get(key), snap.peek(key)]).toEqual([value, value]);
+          expect(digestSnapshot(snap)).toEqual(digestSnapshot(other));
+          expect(hexRows(snap.stored())).toEqual(hexRows(other.stored()));
+          expect(store.stat().keyCount).toBe(oracle.rows.length);
+        }),
         { numRuns: 60 },
       );
     },

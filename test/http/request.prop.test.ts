@@ -1,6 +1,6 @@
 /** Heads and bodies of HTTP requests: what was written is read, however it is cut, and nothing that two readers could take for two things is read at all. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes, equalBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { BodyReader } from "../../src/engine/http/body.ts";
@@ -42,8 +42,8 @@ const written = (chunks: readonly Chunk[], trailers: readonly string[]): Uint8Ar
 const trailers = fc.array(fc.constantFrom("x-sum: 7", 'etag: "1"', "x-empty:"), { maxLength: 3 });
 
 describe("a body in chunks", () => {
-  test("gives its data however it is split, and leaves the bytes after it", () => {
-    fc.assert(
+  test("gives its data however it is split, and leaves the bytes after it", async () => {
+    await fc.assert(
       fc.property(
         fc.array(chunk, { maxLength: 8 }),
         trailers,
@@ -60,8 +60,8 @@ describe("a body in chunks", () => {
     );
   });
 
-  test("is not done before its last byte", () => {
-    fc.assert(
+  test("is not done before its last byte", async () => {
+    await fc.assert(
       fc.property(fc.array(chunk, { maxLength: 4 }), trailers, fc.nat(), (chunks, ends, at) => {
         const bytes = written(chunks, ends);
         const reader = new BodyReader(null, LIMIT);
@@ -103,8 +103,8 @@ describe("a body in chunks", () => {
   });
 });
 
-test("a body of a known length consumes exactly that many bytes", () => {
-  fc.assert(
+test("a body of a known length consumes exactly that many bytes", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), piece, cuts, (body, behind, sizes) => {
       const reader = new BodyReader(body.length, LIMIT);
       expect(feed(reader, concatBytes(body, behind), sizes)).toBe(body.length);
@@ -133,9 +133,9 @@ describe("heads", () => {
   const value = fc.stringMatching(/^[!-~]([ -~]{0,20}[!-~])?$/);
   const field = fc.tuple(name, value, fc.constantFrom("", " ", "\t ", "  "));
 
-  test("keep method and target as sent, with lower-case names and trimmed values", () => {
+  test("keep method and target as sent, with lower-case names and trimmed values", async () => {
     const target = fc.stringMatching(/^\/[!-~]{0,40}$/);
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.constantFrom("GET", "PUT", "M-SEARCH", "get"),
         target,
@@ -206,7 +206,7 @@ describe("heads", () => {
     expect(typeof head === "number" ? head : head.fields.headers.get("x-a")).toBe(inside);
   });
 
-  test("parse the same whatever the fields of the previous request were", () => {
+  test("parse the same whatever the fields of the previous request were", async () => {
     const lines = fc.constantFrom(
       "Host: a",
       "Host: b",
@@ -219,7 +219,7 @@ describe("heads", () => {
       fc.constantFrom("GET / HTTP/1.1", "PUT /b HTTP/1.1", "GET / HTTP/1.0"),
       fc.array(lines, { maxLength: 2 }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(text, text, ([first, before], [line, fields]) => {
         const last = parseHead([first, ...before].join("\r\n"));
         const said = [line, ...fields].join("\r\n");

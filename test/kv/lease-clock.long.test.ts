@@ -1,6 +1,6 @@
 /** The time of leases across changes of the leader, on the service alone and in a simulated cluster. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { kvRequestOf } from "../../src/engine/kv/commands.ts";
 import { leaseRow, revisionJumpOps, rowKeys } from "../../src/engine/kv/schema.ts";
 import { FINALIZE_OPS } from "../../src/engine/paxos/cluster/finalized.ts";
@@ -60,13 +60,13 @@ test.each([
   }
 });
 
-test("no lease ends early, whatever the terms, the renewals and the leaders' clocks", () => {
+test("no lease ends early, whatever the terms, the renewals and the leaders' clocks", async () => {
   const step = fc.oneof(
     fc.record({ leadMs: fc.integer({ min: 0, max: 9_000 }) }),
     fc.record({ clockMs: fc.double({ min: 0, max: 1e9, noNaN: true }) }),
     fc.constant("renew" as const),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.integer({ min: 2, max: 20 }),
       fc.array(step, { minLength: 20, maxLength: 40 }),

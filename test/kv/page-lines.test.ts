@@ -1,6 +1,6 @@
 /** The lines of a page of `/kv/` are those of `kvLine`, whichever way a row is written. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { kvLine } from "../../src/engine/kv/api/line.ts";
 import { encodeKvLines } from "../../src/engine/kv/api/page-lines.ts";
@@ -13,8 +13,8 @@ const bytes = fc.oneof(
 );
 const row = fc.record({ key: bytes, value: bytes, version: fc.maxSafeNat() });
 
-test("plain, escaped, long and binary rows in any order", () => {
-  fc.assert(
+test("plain, escaped, long and binary rows in any order", async () => {
+  await fc.assert(
     fc.property(fc.array(row), (rows) => {
       const lines = encodeKvLines(rows);
       encodeKvLines([{ key: utf8("another page"), value: utf8(""), version: 1 }]);

@@ -5,7 +5,7 @@
  */
 
 import { expect, setDefaultTimeout, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
@@ -321,8 +321,8 @@ const runs = fc.array(fc.uniqueArray(write, { maxLength: 4, selector: ({ key }) 
   size: "max",
 });
 
-test("pages after any version hold exactly the later changes", () => {
-  fc.assert(
+test("pages after any version hold exactly the later changes", async () => {
+  await fc.assert(
     fc.property(runs, fc.constantFrom("", "a", "b"), fc.nat(60), (batches, prefix, trimmed) => {
       const store = new Rows();
       const done: string[] = [];

@@ -11,7 +11,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { WriteBatch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import {
@@ -580,8 +580,8 @@ test("any other flush error while a record is erased is fatal", async () => {
   await store.close();
 });
 
-test("records of any batches are read back, and nothing else is", () => {
-  fc.assert(
+test("records of any batches are read back, and nothing else is", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ minLength: 1, maxLength: 40 })),
       fc.nat(1_000),

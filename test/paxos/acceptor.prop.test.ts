@@ -5,7 +5,7 @@
  */
 
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type Ballot, compareBallots } from "../../src/engine/paxos/ballot.ts";
 import { storedAccepted, storedVote } from "../../src/engine/paxos/records.ts";
 import { batchHash, ZERO_HASH } from "../../src/engine/store/versions.ts";
@@ -27,8 +27,8 @@ function batchAt(ballot: Ballot, version: number): Uint8Array {
 }
 
 describe("an acceptor", () => {
-  test("keeps its promises and votes across crashes", () => {
-    fc.assert(
+  test("keeps its promises and votes across crashes", async () => {
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 80, size: "max" }), (actions) => {
         let bench = replicaOn();
         let promised: Ballot = { round: 0, member: 0 };

@@ -3,7 +3,7 @@
  * the other.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op, WriteBatch } from "../../src/engine/base/effects.ts";
 import {
@@ -53,8 +53,8 @@ function merged(batches: readonly WriteBatch[], first: number): RowOverlay {
   return layer;
 }
 
-test("committing a layer equals committing its versions in turn, also for stacked layers", () => {
-  fc.assert(
+test("committing a layer equals committing its versions in turn, also for stacked layers", async () => {
+  await fc.assert(
     fc.property(versions, versions, versions, (before, older, newer) => {
       const base = inTurn(emptyTree, before, 1);
       const layer = merged(older, 100);
@@ -68,8 +68,8 @@ test("committing a layer equals committing its versions in turn, also for stacke
   );
 });
 
-test("a row looked up through a layer is the row that will be stored", () => {
-  fc.assert(
+test("a row looked up through a layer is the row that will be stored", async () => {
+  await fc.assert(
     fc.property(versions, versions, key, (before, since, asked) => {
       const base = inTurn(emptyTree, before, 1);
       const layer = merged(since, 100);

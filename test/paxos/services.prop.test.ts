@@ -4,7 +4,7 @@
  * order they were taken.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compareBytes, fromUtf8, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
@@ -44,8 +44,8 @@ const command = fc.record({
   ifNoneMatch: fc.boolean(),
 });
 
-test("batches do what one command after the other would have done", () => {
-  fc.assert(
+test("batches do what one command after the other would have done", async () => {
+  await fc.assert(
     fc.property(fc.array(command, { maxLength: 40, size: "max" }), (list) => {
       const view = new MapView();
       const bodies = list.map(({ verb, key, ifMatch, ifNoneMatch }, at): WireRequest => {

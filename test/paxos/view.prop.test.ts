@@ -3,7 +3,7 @@
  * tells.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op, Snapshot, WriteBatch } from "../../src/engine/base/effects.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
@@ -69,13 +69,13 @@ const op: fc.Arbitrary<Op> = fc.oneof(
 );
 const batch = fc.array(op, { maxLength: 12, size: "max" });
 
-test("a range equals what the store will hold once all waiting versions are applied", () => {
+test("a range equals what the store will hold once all waiting versions are applied", async () => {
   const layerOf = (version: number, ops: WriteBatch): RowOverlay => {
     const layer = emptyOverlay();
     addToOverlay(layer, version, ops);
     return layer;
   };
-  fc.assert(
+  await fc.assert(
     fc.property(batch, batch, batch, number, number, (stored, leaving, waiting, from, to) => {
       const base = applyBatch(emptyTree, stored, 1);
       const view = viewOver(base, { leaving: layerOf(2, leaving), waiting: layerOf(3, waiting) });

@@ -1,6 +1,6 @@
 /** What `search` prints can be pasted, has no spare line, and finds planted bugs. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { importSwitched, switchOn } from "../mutants/switched.ts";
@@ -85,7 +85,7 @@ test.each(Object.entries(GOALS))(
       if (linesIn(answer).length > 0) expectShortWay(InMemory, start, goal, linesIn(answer));
       else expect(answer[0]).toMatch(/ holds already$| was not reached; /);
     });
-    fc.assert(property, { numRuns: 3 });
+    await fc.assert(property, { numRuns: 3 });
   },
 );
 

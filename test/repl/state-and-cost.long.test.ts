@@ -1,6 +1,6 @@
 /** `state` and `cost` agree with what the same world shows by other means. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -40,7 +40,7 @@ test.each(STORIES)(
       ]);
       session.say("undo 2");
     });
-    fc.assert(property, { numRuns: 4 });
+    await fc.assert(property, { numRuns: 4 });
   },
 );
 

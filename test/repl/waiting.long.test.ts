@@ -1,7 +1,7 @@
 /** `waiting` is checked by experiment: what a reason names is all that its request needs to advance. */
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
 import type { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
@@ -149,7 +149,7 @@ test.each(WORLDS)(
         checkedCount++;
       },
     );
-    fc.assert(property, { numRuns: 40 });
+    await fc.assert(property, { numRuns: 40 });
     expect(checkedCount).toBeGreaterThan(10);
   },
 );

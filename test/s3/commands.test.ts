@@ -1,7 +1,7 @@
 /** The leader's rules for the row format, shared data, batches of deletes and quotas. */
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
@@ -233,8 +233,8 @@ const step = fc.record({
   picks: fc.array(fc.nat(20), { minLength: 1, maxLength: 6 }),
 });
 
-test("after any commands, references and counts are exact, and each key's newest version is its current one", () => {
-  fc.assert(
+test("after any commands, references and counts are exact, and each key's newest version is its current one", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 10, maxLength: 50 }), (steps) => {
       const master = upgraded();
       master.run({ kind: "count", ...inBucket });

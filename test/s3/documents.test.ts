@@ -1,7 +1,7 @@
 /** The documents that clients send: bucket policies and XML. Each is understood completely or refused. */
 import { expect, test } from "bun:test";
 import { BlockList } from "node:net";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { addressRange, wildcard } from "../../src/engine/s3/api/access/patterns.ts";
 import {
@@ -132,7 +132,7 @@ test("a policy for everyone is public unless it admits only a narrow range of ad
   ]).toEqual([false, true, true]);
 });
 
-test("wildcards match like the plain recursive definition", () => {
+test("wildcards match like the plain recursive definition", async () => {
   const fits = ([first, ...pattern]: string[], text: string[]): boolean => {
     if (first === undefined) return text.length === 0;
     if (first === "*") return [...text, ""].some((_, at) => fits(pattern, text.slice(at)));
@@ -146,15 +146,15 @@ test("wildcards match like the plain recursive definition", () => {
       expect(wildcard(pattern.join(""))(text.join(""))).toBe(fits(pattern, text));
     },
   );
-  fc.assert(property, { numRuns: 5_000 });
+  await fc.assert(property, { numRuns: 5_000 });
 });
 
-test("address ranges agree with the runtime's, and an IPv4 client of an IPv6 socket is IPv4", () => {
+test("address ranges agree with the runtime's, and an IPv4 client of an IPv6 socket is IPv4", async () => {
   for (const [family, addresses] of [
     ["ipv4", fc.ipV4()],
     ["ipv6", fc.ipV6()],
   ] as const)
-    fc.assert(
+    await fc.assert(
       fc.property(addresses, addresses, fc.nat(6), (base, other, length) => {
         fc.pre(!/ffff/i.test(base + other));
         const oracle = new BlockList();
@@ -173,7 +173,7 @@ test("address ranges agree with the runtime's, and an IPv4 client of an IPv6 soc
   ]);
 });
 
-test("every key comes back from the XML that a listing writes for it", () => {
+test("every key comes back from the XML that a listing writes for it", async () => {
   const unit = fc.constantFrom(
     "\x01",
     "\x1b",
@@ -187,7 +187,7 @@ test("every key comes back from the XML that a listing writes for it", () => {
     "<",
     "🪨",
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.string({ unit }), (key) => {
       const xml = element("Delete", element("Object", leaf("Key", key)));
       expect(parseXml(utf8(xml), "Delete").child("Object")?.text("Key")).toBe(key);

@@ -1,6 +1,6 @@
 /** Objects of many parts: their manifests, the list that completes them, and what their uploads leave. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { chunkSpans, ManifestCache } from "../../src/engine/s3/chunks/transfer/reader.ts";
 import { FREED_CHUNKS_MAX } from "../../src/engine/s3/metadata/change.ts";
@@ -31,9 +31,9 @@ const anyParts = fc
   .array(fc.tuple(fc.nat(9), fc.option(fc.string())), { maxLength: 12 })
   .map((drawn) => drawn.map(([size, value], at) => partOf(2 * at + 1, size, value)));
 
-test("a manifest is stored as a list of parts, and any part or range is found in it", () => {
+test("a manifest is stored as a list of parts, and any part or range is found in it", async () => {
   const plainRow = record("manifest", { parts: list(struct(partFields), PART_COUNT_MAX) });
-  fc.assert(
+  await fc.assert(
     fc.property(anyParts, fc.nat(60), fc.nat(30), (parts, from, length) => {
       const found = manifestRow.decode(plainRow.encode({ parts })).parts;
       expect([...found]).toEqual(parts);

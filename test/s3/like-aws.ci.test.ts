@@ -4,7 +4,7 @@
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { liveCluster } from "../cluster/cluster.ts";
 import { bytesAt, sdkAt } from "./cluster.ts";
 import { type Tree, treeOf, writeTree } from "./trees.ts";
@@ -44,7 +44,7 @@ const below = (folder: string, files: Tree): Tree =>
 
 /** Runs the line of a seed with one of the two programs, and returns all files and objects afterwards. */
 async function outcomeOf(program: "aws" | "cairn", seed: number) {
-  const [drawn] = fc.sample(line, { seed, numRuns: 1, unbiased: true });
+  const [drawn] = await fc.sample(fc.noBias(line), { seed, numRuns: 1 });
   const { route, prefix, folder, slashes, dot, filters, source, target } = drawn!;
   const isSync = drawn!.verb.startsWith("sync");
   const isTree = isSync || drawn!.isTree || route === "remove";

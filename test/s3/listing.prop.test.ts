@@ -1,7 +1,7 @@
 /** The leader's commands and the listings, against a list in memory: any keys, any paging, with versions. */
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { Future, spawn, until } from "../../src/engine/host/task.ts";
 import { AgreedClock } from "../../src/engine/s3/chunks/clock.ts";
@@ -52,7 +52,7 @@ const steps = fc.array(
 
 type Modelled = { readonly id: string; readonly isMarker: boolean };
 
-test("paged listings agree with a model of S3's versioning", () => {
+test("paged listings agree with a model of S3's versioning", async () => {
   const queries = fc.record({
     prefix: fc.tuple(starts, fc.constantFrom("", "", "a")).map((parts) => parts.join("")),
     delimiter: fc.constantFrom("", "/", "a/"),
@@ -60,7 +60,7 @@ test("paged listings agree with a model of S3's versioning", () => {
     search: fc.constantFrom("A", "🪨/"),
   });
   const names = fc.array(keys, { minLength: 8, maxLength: 8 });
-  fc.assert(
+  await fc.assert(
     fc.property(names, steps, queries, (names, steps, { search, ...asked }) => {
       const master = new Master();
       const model = new Map<string, Modelled[]>();

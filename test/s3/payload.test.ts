@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { signingKey } from "../../src/engine/s3/api/auth/sigv4.ts";
 import {
@@ -47,12 +47,12 @@ describe("checksums", () => {
     expect(sumOf("XXHASH128", new Uint8Array(0)).toHex()).toBe("99aa06d3014798d86001c324468d497f");
   });
 
-  test("the combined CRC of parts is the CRC of their concatenation", () => {
+  test("the combined CRC of parts is the CRC of their concatenation", async () => {
     const partsOf = fc.array(fc.uint8Array({ maxLength: 3_000, size: "max" }), {
       minLength: 1,
       maxLength: 4,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.constantFrom(...ALGORITHM_NAMES.filter(isCrc)),
         partsOf,

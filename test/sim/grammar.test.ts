@@ -1,6 +1,6 @@
 /** The text of scenarios: what is read is what is printed. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   parseCalls,
   parseScenario,
@@ -68,8 +68,8 @@ const scenario: fc.Arbitrary<Stanza[]> = fc.array(stanza, { maxLength: 4 }).map(
 });
 
 describe("round trips", () => {
-  test("calls: parse(print(x)) is x", () => {
-    fc.assert(
+  test("calls: parse(print(x)) is x", async () => {
+    await fc.assert(
       fc.property(calls, (each) =>
         expect(parseCalls(printCalls(each))).toEqual(each as VerbCall[]),
       ),
@@ -77,8 +77,8 @@ describe("round trips", () => {
     );
   });
 
-  test("scenarios: parse(print(x)) is x, and print(parse(text)) is text", () => {
-    fc.assert(
+  test("scenarios: parse(print(x)) is x, and print(parse(text)) is text", async () => {
+    await fc.assert(
       fc.property(scenario, (each) => {
         const text = printScenario(each);
         expect(parseScenario(text)).toEqual(each);

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import {
@@ -83,16 +83,16 @@ const opArb: fc.Arbitrary<Op> = fc.oneof(
 const batchArb = fc.array(opArb, { maxLength: 30, size: "max" });
 const prevArb = fc.option(fc.uint8Array({ minLength: 32, maxLength: 32 }));
 
-test("a batch round-trips", () => {
-  fc.assert(
+test("a batch round-trips", async () => {
+  await fc.assert(
     fc.property(batchArb, prevArb, (batch, prev) => {
       expect(decodeBatch(encodeBatch(batch, prev))).toEqual({ batch, prev });
     }),
   );
 });
 
-test("damaged bytes are refused, and only the canonical encoding is accepted", () => {
-  fc.assert(
+test("damaged bytes are refused, and only the canonical encoding is accepted", async () => {
+  await fc.assert(
     fc.property(
       batchArb,
       prevArb,
@@ -105,7 +105,7 @@ test("damaged bytes are refused, and only the canonical encoding is accepted", (
       },
     ),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (raw) => {
       try {
         const { batch, prev } = decodeBatch(raw);

@@ -4,7 +4,7 @@
  * differences, and few digests.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { differingRanges, type FillBlock } from "../../src/engine/store/diff.ts";
@@ -141,7 +141,7 @@ test("comparing two pruned trees finds every difference that comparing all rows 
     { nil: undefined },
   );
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       sizeArb,
       fc.option(sizeArb, { nil: null, freq: 4 }),
       changesArb,

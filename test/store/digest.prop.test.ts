@@ -4,7 +4,7 @@
  * `digest-levels.prop.test.ts`.
  */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { type DigestNode, DigestTree, digestTreeOf } from "../../src/engine/store/digest.ts";
@@ -81,8 +81,8 @@ const filled = (count: number): ByteTree =>
   );
 
 describe("digest tree", () => {
-  test("matches its definition at any point of any history", () => {
-    fc.assert(
+  test("matches its definition at any point of any history", async () => {
+    await fc.assert(
       fc.property(
         batchesArb(600),
         fc.constantFrom(0, 40, 600),
@@ -105,8 +105,8 @@ describe("digest tree", () => {
     );
   });
 
-  test("equal rows give equal trees whatever their history", () => {
-    fc.assert(
+  test("equal rows give equal trees whatever their history", async () => {
+    await fc.assert(
       fc.property(batchesArb(300), (batches) => {
         const rows = batches.reduce(
           (tree: ByteTree, batch) => applyBatch(tree, batch, 9),

@@ -1,6 +1,6 @@
 /** The rows of a journal beside a tree that takes each batch at once. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { JournalRows } from "../../src/engine/store/journal-rows.ts";
 import { applyBatch } from "../../src/engine/store/memory.ts";
 import { emptyTree, treeIterate } from "../../src/engine/store/tree.ts";
@@ -13,8 +13,8 @@ const op = fc.oneof(
   fc.tuple(key, key).map(([from, end]) => delRange(from, end)),
 );
 
-test("always equal the result of the batches", () => {
-  fc.assert(
+test("always equal the result of the batches", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.array(fc.array(op))), (looks) => {
       const rows = new JournalRows(emptyTree);
       let wanted = emptyTree;

@@ -1,6 +1,6 @@
 /** What a store leaves free on a disk that is nearly full. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { marginBytesOf } from "../../src/engine/node/store/free-space.ts";
 
 const MIB = 1_024 * 1_024;
@@ -11,7 +11,7 @@ const marginMib = (fileMib: number, freeShare: number): number =>
     pageBytes: 4_096,
   }) / MIB;
 
-test("scattered free pages never let a file grow to the floor, and an emptied file may use it", () => {
+test("scattered free pages never let a file grow to the floor, and an emptied file may use it", async () => {
   const property = fc.property(
     fc.integer({ min: 64, max: 1_000_000 }),
     fc.nat(100),
@@ -23,7 +23,7 @@ test("scattered free pages never let a file grow to the floor, and an emptied fi
       expect(margin).toBeGreaterThanOrEqual(marginMib(fileMib, Math.min(1, percent / 100 + 0.01)));
     },
   );
-  fc.assert(property, {
+  await fc.assert(property, {
     examples: [
       [130, 10],
       [130, 0],

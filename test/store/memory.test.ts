@@ -1,6 +1,6 @@
 /** The memory twin: the store contract, and what only it can do. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { applyBatch, openMemoryStore, treeSnapshot } from "../../src/engine/store/memory.ts";
@@ -71,14 +71,14 @@ test("a thousand old roots stay unchanged", () => {
   }
 });
 
-test("the tree stays ordered and balanced whatever is done to it", () => {
+test("the tree stays ordered and balanced whatever is done to it", async () => {
   const keyArb = fc.uint8Array({ minLength: 1, maxLength: 2 });
   const actionArb = fc.record({
     kind: fc.constantFrom("put", "put", "put", "del", "range"),
     a: keyArb,
     b: keyArb,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(actionArb, { maxLength: 400, size: "max" }), (actions) => {
       const oracle = new SortedArray();
       let tree: ByteTree = emptyTree;

@@ -4,7 +4,7 @@
  * % case are counted.
  */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
@@ -91,8 +91,8 @@ describe("delta copies", () => {
         .map(([from, end]) => ({ op: "delRange" as const, key: from, end })),
     },
   );
-  test("any local content ends up equal to the provider's", () => {
-    fc.assert(
+  test("any local content ends up equal to the provider's", async () => {
+    await fc.assert(
       fc.property(
         fc.array(change, { maxLength: 120, size: "max" }),
         fc.integer({ min: 1, max: 300 }),

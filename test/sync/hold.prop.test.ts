@@ -3,7 +3,7 @@
  * is never above what a live promise needs, and never below it for longer than a lease without one.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 import { lowestHeldVersion } from "../../src/engine/sync/hold.ts";
@@ -41,8 +41,8 @@ const actionArb = fc.record({
   ms: fc.nat(40_000),
 });
 
-test("exactly the versions that live holds need are held", () => {
-  fc.assert(
+test("exactly the versions that live holds need are held", async () => {
+  await fc.assert(
     fc.property(fc.array(actionArb, { maxLength: 120, size: "max" }), (actions) => {
       const config = {
         cluster: ID,

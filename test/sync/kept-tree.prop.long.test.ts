@@ -1,6 +1,6 @@
 /** The top of a digest tree, opened where it is asked, against the whole one: every node is found, and is the same. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import {
@@ -33,8 +33,8 @@ const told = (found: FoundNode | null): string =>
     ? "none"
     : `${found.after?.toHex()} ${found.node.rowCount} ${[found.node, ...found.node.children].map(({ digest }) => digest.toHex())}`;
 
-test("the cached part gives the same answers as the whole tree", () => {
-  fc.assert(
+test("the cached part gives the same answers as the whole tree", async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: rows.length }),
       fc.nat(),

@@ -3,7 +3,7 @@
  * row.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { equalBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { BATCH_HEADER_BYTES, copiedOps, encodeBatch } from "../../src/engine/store/batch.ts";
@@ -33,8 +33,8 @@ const storeArb = fc
     ),
   );
 
-test("chunks are contiguous, and hold the store's rows with their versions", () => {
-  fc.assert(
+test("chunks are contiguous, and hold the store's rows with their versions", async () => {
+  await fc.assert(
     fc.property(
       storeArb,
       fc.integer({ min: 1, max: 9 }),

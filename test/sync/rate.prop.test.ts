@@ -1,6 +1,6 @@
 /** The provider's rate: it yields to commits, never below its floor, and comes back. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   adjustLimit,
   newRate,
@@ -70,8 +70,8 @@ describe("rate", () => {
     expect(rate.bytesPerS).toBe(RATE_FLOOR);
   });
 
-  test("sending keeps to the rate whatever the commits do, and every wait ends", () => {
-    fc.assert(
+  test("sending keeps to the rate whatever the commits do, and every wait ends", async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.option(fc.integer({ min: 1, max: 100_000 })), fc.boolean()), {
           maxLength: 40,

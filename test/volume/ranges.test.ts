@@ -1,6 +1,6 @@
 /** How much of a volume block status and comparisons look at. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { firstExtent } from "../../src/engine/volume/nbd/first-extent.ts";
 import { coverWithSpans } from "../../src/engine/volume/owner/spans.ts";
 import type { BlockRange, Extent } from "../../src/engine/volume/runs.ts";
@@ -29,9 +29,9 @@ test("the first extent is found by looking at a bounded multiple of its length",
   }
 });
 
-test("spans cover each block of overlapping ranges once, and no long gap", () => {
+test("spans cover each block of overlapping ranges once, and no long gap", async () => {
   const range = fc.record({ first: fc.nat(5_000), count: fc.nat(700) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(range), (ranges) => {
       const spans = coverWithSpans(ranges, 500);
       expect(blocksOf(spans.flatMap(({ parts }) => parts))).toEqual(

@@ -2,7 +2,7 @@
  * Random messages of every kind, within the limits of the wire format. The tables are closed over
  * the unions: a kind without a row here does not compile.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type Answer,
   type AnswerOf,

@@ -1,6 +1,6 @@
 /** Frames on a stream: vectors, any cutting of any stream, the cap before the allocation, and time linear in bytes. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { FRAME_BYTES_MAX, FrameDecoder, setFrameLength } from "../../src/engine/wire/frame.ts";
 import { codeOf } from "../thrown.ts";
 import { hex, vectors } from "./vectors.ts";
@@ -48,13 +48,13 @@ describe("vectors", () => {
     });
 });
 
-test("frames round-trip, however the stream is split or timed", () => {
+test("frames round-trip, however the stream is split or timed", async () => {
   const frames = fc.array(fc.uint8Array({ maxLength: 3_000, size: "max" }), { maxLength: 12 });
   const cuts = fc.array(
     fc.record({ length: fc.integer({ min: 1, max: 4_000 }), read: fc.boolean() }),
     { minLength: 1, maxLength: 40, size: "max" },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(frames, cuts, (payloads, pieces) => {
       const stream = Buffer.concat(payloads.map(framed));
       const decoder = new FrameDecoder(3_000);

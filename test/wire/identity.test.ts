@@ -12,7 +12,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import nacl from "tweetnacl";
 import { createSeedFile, readSeedFile } from "../../src/engine/config/identity-file.ts";
 import {
@@ -51,8 +51,8 @@ describe("keys", () => {
     test(`public key refused: ${comment}`, () =>
       expect(codeOf(() => parsePublicKey(text))).toBe("BAD_CONFIG"));
 
-  test("tweetnacl makes the same public key of the same seed", () => {
-    fc.assert(
+  test("tweetnacl makes the same public key of the same seed", async () => {
+    await fc.assert(
       fc.property(seeds, (seed) => {
         expect(keyPairOf(seed).publicKey).toEqual(nacl.sign.keyPair.fromSeed(seed).publicKey);
       }),
@@ -60,8 +60,8 @@ describe("keys", () => {
     );
   });
 
-  test("tweetnacl computes the same X25519 secret, for any 32 bytes as the other key", () => {
-    fc.assert(
+  test("tweetnacl computes the same X25519 secret, for any 32 bytes as the other key", async () => {
+    await fc.assert(
       fc.property(seeds, seeds, (secret, other) => {
         expect(x25519PublicKey(secret)).toEqual(nacl.scalarMult.base(secret));
         expect(x25519(secret, other) ?? new Uint8Array(32)).toEqual(nacl.scalarMult(secret, other));
@@ -69,8 +69,8 @@ describe("keys", () => {
       { numRuns: 20 },
     );
   });
-  test("the X25519 image of the public key belongs to the X25519 secret of the seed", () => {
-    fc.assert(
+  test("the X25519 image of the public key belongs to the X25519 secret of the seed", async () => {
+    await fc.assert(
       fc.property(seeds, (seed) =>
         expect(exchangeKeyOf(keyPairOf(seed).publicKey)).toEqual(
           nacl.scalarMult.base(exchangeSecretOf(seed)),

@@ -3,7 +3,7 @@
  * decoders fed with damage: whatever the bytes, only FRAME_CORRUPT may come out.
  */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
@@ -116,22 +116,26 @@ test("long fields are separate pieces and are not copied, while short ones are",
 
 describe("round trip", () => {
   for (const kind of requestKinds)
-    test(kind, () =>
-      fc.assert(
-        fc.property(arbitraryRequest(kind), (message) =>
-          expect(requests.decode(inPieces(requests, message))).toEqual(message),
+    test(
+      kind,
+      async () =>
+        await fc.assert(
+          fc.property(arbitraryRequest(kind), (message) =>
+            expect(requests.decode(inPieces(requests, message))).toEqual(message),
+          ),
+          { numRuns: 40 },
         ),
-        { numRuns: 40 },
-      ),
     );
   for (const kind of answerKinds)
-    test(kind, () =>
-      fc.assert(
-        fc.property(arbitraryAnswer(kind), (message) =>
-          expect(answers.decode(inPieces(answers, message))).toEqual(message),
+    test(
+      kind,
+      async () =>
+        await fc.assert(
+          fc.property(arbitraryAnswer(kind), (message) =>
+            expect(answers.decode(inPieces(answers, message))).toEqual(message),
+          ),
+          { numRuns: 40 },
         ),
-        { numRuns: 40 },
-      ),
     );
 });
 
@@ -145,7 +149,7 @@ function decodesOrRefuses(side: Side, raw: Uint8Array): void {
 }
 
 describe("damage", () => {
-  test("random bytes behind each tag", () => {
+  test("random bytes behind each tag", async () => {
     const tags = fc.constantFrom(
       ...[...Array(82).keys()],
       ...Array.from({ length: 82 }, (_, i) => 100 + i),
@@ -153,7 +157,7 @@ describe("damage", () => {
     const raw = fc
       .tuple(tags, fc.uint8Array({ maxLength: 200 }))
       .map(([tag, rest]) => new Uint8Array([tag, ...rest]));
-    fc.assert(
+    await fc.assert(
       fc.property(raw, (bytes) => {
         decodesOrRefuses("request", bytes);
         decodesOrRefuses("answer", bytes);
@@ -184,18 +188,18 @@ describe("damage", () => {
     }
     return bytes;
   };
-  test("requests with flipped bits and cut ends", () => {
+  test("requests with flipped bits and cut ends", async () => {
     const message = fc.oneof(...requestKinds.map((kind) => arbitraryRequest(kind)));
-    fc.assert(
+    await fc.assert(
       fc.property(message, changes, (each, list) =>
         decodesOrRefuses("request", damaged(requests.encode(each), list)),
       ),
       { numRuns: 2_000 },
     );
   });
-  test("answers with flipped bits and cut ends", () => {
+  test("answers with flipped bits and cut ends", async () => {
     const message = fc.oneof(...answerKinds.map((kind) => arbitraryAnswer(kind)));
-    fc.assert(
+    await fc.assert(
       fc.property(message, changes, (each, list) =>
         decodesOrRefuses("answer", damaged(answers.encode(each), list)),
       ),

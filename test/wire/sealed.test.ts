@@ -1,6 +1,6 @@
 /** Sealed frames: vectors of another library, and every way in which a stream can differ from what was sealed. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
 import { FRAME_BYTES_MAX } from "../../src/engine/wire/frame.ts";
 import {
@@ -42,8 +42,8 @@ test("vectors: the same bytes, over two changes of key", () => {
   expect(vector.frames.map(({ generation }) => generation)).toEqual([0, 0, 0, 1, 1, 2]);
 });
 
-test("preparing a cipher in advance changes no byte, also across key changes", () => {
-  fc.assert(
+test("preparing a cipher in advance changes no byte, also across key changes", async () => {
+  await fc.assert(
     fc.property(plains, fc.array(fc.boolean(), { minLength: 12 }), (list, ahead) => {
       const sealer = new FrameEncryptor(key, limits);
       const opener = new FrameDecryptor(key, limits);
@@ -58,8 +58,8 @@ test("preparing a cipher in advance changes no byte, also across key changes", (
   );
 });
 
-test("what was sealed opens in order, in parts or whole", () => {
-  fc.assert(
+test("what was sealed opens in order, in parts or whole", async () => {
+  await fc.assert(
     fc.property(plains, fc.nat(600), (list, at) => {
       const sealer = new FrameEncryptor(key, limits);
       const opener = new FrameDecryptor(key, limits);
@@ -91,8 +91,8 @@ describe("refused, and nothing opens any more", () => {
     return frames.length;
   }
   const at = fc.nat();
-  test("a flipped bit", () => {
-    fc.assert(
+  test("a flipped bit", async () => {
+    await fc.assert(
       fc.property(plains, at, at, (list, index, bit) => {
         const frames = sealAll(list);
         const i = index % frames.length;
@@ -103,8 +103,8 @@ describe("refused, and nothing opens any more", () => {
       { numRuns: 200 },
     );
   });
-  test("a frame cut short, or longer", () => {
-    fc.assert(
+  test("a frame cut short, or longer", async () => {
+    await fc.assert(
       fc.property(plains, at, at, fc.boolean(), (list, index, cut, longer) => {
         const frames = sealAll(list);
         const i = index % frames.length;
@@ -116,8 +116,8 @@ describe("refused, and nothing opens any more", () => {
       { numRuns: 200 },
     );
   });
-  test("a frame that was sent before", () => {
-    fc.assert(
+  test("a frame that was sent before", async () => {
+    await fc.assert(
       fc.property(plains, at, at, (list, from, to) => {
         const frames = sealAll(list);
         const first = from % frames.length;
@@ -128,8 +128,8 @@ describe("refused, and nothing opens any more", () => {
       { numRuns: 200 },
     );
   });
-  test("two frames in the other order", () => {
-    fc.assert(
+  test("two frames in the other order", async () => {
+    await fc.assert(
       fc.property(plains, at, (list, index) => {
         const frames = sealAll(list);
         const i = index % (frames.length - 1);
@@ -139,8 +139,8 @@ describe("refused, and nothing opens any more", () => {
       { numRuns: 200 },
     );
   });
-  test("a frame left out", () => {
-    fc.assert(
+  test("a frame left out", async () => {
+    await fc.assert(
       fc.property(plains, at, (list, index) => {
         const frames = sealAll(list);
         const i = index % (frames.length - 1); // without the last one nothing is missing yet: the goodbye is for that

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   decodeEdge,
   encodeEdge,
@@ -56,8 +56,8 @@ test("a batch that covers whole bundles writes no single rows", () => {
   expect(ops.length).toBe(4 + 4 + 1 + 1);
 });
 
-test("property: any split into batches leaves the same rows as one batch", () => {
-  fc.assert(
+test("property: any split into batches leaves the same rows as one batch", async () => {
+  await fc.assert(
     fc.property(sizes, batches, (size, split) => {
       expect(grown(size, split).dump()).toEqual(grown(size).dump());
     }),
@@ -75,8 +75,8 @@ test("a third tile level is filled correctly by 65,536 + 300 entries in uneven b
   expect(reader.edgeAt(65_836)).toEqual(extendEdge(EMPTY_EDGE, reader.orderHashes(0, 65_836)));
 });
 
-test("property: truncating and then appending equals never having had the end", () => {
-  fc.assert(
+test("property: truncating and then appending equals never having had the end", async () => {
+  await fc.assert(
     fc.property(sizes, sizes, sizes, batches, (a, b, c, split) => {
       const [kept, first] = [Math.min(a, b), Math.max(a, b)];
       const snap = grown(first, split);
@@ -89,8 +89,8 @@ test("property: truncating and then appending equals never having had the end", 
   );
 });
 
-test("property: cut and append of other entries in one batch, each from the snapshot before it", () => {
-  fc.assert(
+test("property: cut and append of other entries in one batch, each from the snapshot before it", async () => {
+  await fc.assert(
     fc.property(sizes, sizes, fc.nat(600), (a, b, count) => {
       const [kept, first] = [Math.min(a, b), Math.max(a, b)];
       const other = entriesOf(10_000, 10_000 + count);
@@ -169,8 +169,8 @@ test("appending beyond the end is refused", () => {
   );
 });
 
-test("property: the edge row round-trips, and one with a damaged root or node is rejected", () => {
-  fc.assert(
+test("property: the edge row round-trips, and one with a damaged root or node is rejected", async () => {
+  await fc.assert(
     fc.property(sizes, fc.nat(), fc.nat(254), (size, at, flip) => {
       const edge = storedEdge(grown(size));
       const raw = encodeEdge(edge);

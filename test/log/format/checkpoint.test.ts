@@ -1,6 +1,6 @@
 /** C2SP tlog-checkpoint: one spelling, three lines, signed under the origin. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import {
@@ -38,9 +38,9 @@ describe("invalid checkpoints", () => {
   });
 });
 
-test("encode and decode are inverses", () => {
+test("encode and decode are inverses", async () => {
   const sizes = fc.oneof(fc.nat(), fc.maxSafeNat());
-  fc.assert(
+  await fc.assert(
     fc.property(sizes, fc.uint8Array({ minLength: 32, maxLength: 32 }), (size, root) => {
       expect(parseCheckpoint(checkpointBody({ origin, size, root }))).toEqual({
         origin,

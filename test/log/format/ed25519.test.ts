@@ -1,6 +1,6 @@
 /** RFC 8032 signatures on the built-in library, held against tweetnacl, which shares nothing with it. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import nacl from "tweetnacl";
 import { publicKeyOf, signEd25519, verifyEd25519 } from "../../../src/engine/base/ed25519.ts";
 import { seedOf } from "./note-vectors.ts";
@@ -33,8 +33,8 @@ test("RFC 8032 section 7.1, tests 1 and 2", () => {
   }
 });
 
-test("keys and signatures are tweetnacl's, byte for byte, and each verifies the other's", () => {
-  fc.assert(
+test("keys and signatures are tweetnacl's, byte for byte, and each verifies the other's", async () => {
+  await fc.assert(
     fc.property(bytes(32), fc.uint8Array({ maxLength: 300 }), (seed, message) => {
       const theirs = nacl.sign.keyPair.fromSeed(seed);
       const signature = signEd25519(seed, message);

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   bundleOffsets,
   encodeBundle,
@@ -30,8 +30,8 @@ test("an entry may have 65,535 bytes and no more", () => {
   expect(codeOf(() => encodeBundle([new Uint8Array(65_536)]))).toBe("LOG_ENTRY_TOO_LARGE");
 });
 
-test("property: entries round-trip, whole and from any slice", () => {
-  fc.assert(
+test("property: entries round-trip, whole and from any slice", async () => {
+  await fc.assert(
     fc.property(entries, fc.nat(30), fc.nat(30), (list, a, b) => {
       const bundle = encodeBundle(list);
       const offsets = bundleOffsets(bundle);
@@ -61,8 +61,8 @@ test("offsets are right for many short entries after one of another length", () 
   }
 });
 
-test("property: a bundle cut anywhere but between entries is malformed", () => {
-  fc.assert(
+test("property: a bundle cut anywhere but between entries is malformed", async () => {
+  await fc.assert(
     fc.property(entries, fc.nat(), (list, cut) => {
       const bundle = encodeBundle(list);
       const starts = new Set(bundleOffsets(bundle));

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { nextBelow, nextBytes, prng } from "../../../src/engine/base/prng.ts";
@@ -60,12 +60,12 @@ for (const [name, make] of [
   ["runs without a cache worth the name", () => sortedRunIndex(new FilterCache(0))],
   ["plain rows", () => treeIndex],
 ] as const) {
-  test(`${name}: property: every hash is found at its index, and no other hash is found`, () => {
+  test(`${name}: property: every hash is found at its index, and no other hash is found`, async () => {
     const counts = fc.array(
       fc.oneof(fc.nat(40), fc.constantFrom(1, RUN_RECORDS_MIN - 1, RUN_RECORDS_MIN, 3_000)),
       { minLength: 1, maxLength: 12 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(counts, fc.nat(), (batches, seed) => {
         const random = prng(seed);
         const [index, snap, order] = [make(), new MapSnapshot(), new Order()];
@@ -215,8 +215,8 @@ test("runs: the cache keeps the filters of living runs, and no more than its lim
   }
 });
 
-test("property: records come out in order, without repeats, whatever the hashes share", () => {
-  fc.assert(
+test("property: records come out in order, without repeats, whatever the hashes share", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.nat(3), fc.nat(2), fc.nat(3)), { maxLength: 60 }),
       fc.nat(2 ** 47),

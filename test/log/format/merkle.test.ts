@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes } from "../../../src/engine/base/bytes.ts";
 import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import {
@@ -64,9 +64,9 @@ test("a returned hash is never overwritten", () => {
   ]);
 });
 
-test("property: leaf hashes of a bundle of any entries, also from inside a larger buffer", () => {
+test("property: leaf hashes of a bundle of any entries, also from inside a larger buffer", async () => {
   const lengths = fc.oneof(fc.nat(300), fc.constantFrom(0, 1, 4_095, 4_096, 4_097, 65_535));
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(lengths, { maxLength: 12 }),
       fc.nat(9),
@@ -103,9 +103,9 @@ test("every size up to 300: root, and appending one leaf at a time ends with the
   }
 });
 
-test("property: any split into batches gives the same edge, and each level gets exactly its new nodes", () => {
+test("property: any split into batches gives the same edge, and each level gets exactly its new nodes", async () => {
   const leaves = leavesOf(3_000);
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.nat(700), { minLength: 1, maxLength: 5 }),
       fc.nat(3),

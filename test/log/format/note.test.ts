@@ -1,6 +1,6 @@
 /** C2SP signed-note: vectors of another implementation, every sentence that starts with MUST, and damage anywhere. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import {
@@ -93,11 +93,11 @@ describe("signatures", () => {
   });
 });
 
-test("any text of whole lines round-trips through signing", () => {
+test("any text of whole lines round-trips through signing", async () => {
   const text = fc
     .string({ unit: "grapheme", maxLength: 40 })
     .map((each) => `${each.replace(/\p{Cc}/gu, "\n")}\n`);
-  fc.assert(
+  await fc.assert(
     fc.property(text, (body) => {
       const signed = signNote(body, { name: NAME, type: 1, seed: seedOf(1) });
       expect(verifyNote(signed, vkey)).toBe(body);

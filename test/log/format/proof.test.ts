@@ -1,6 +1,6 @@
 /** RFC 9162 sections 2.1.3 and 2.1.4, C2SP tlog-proof: every proof of small trees, other implementations' paths, and lies. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes, fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { EMPTY_ROOT, leafHash } from "../../../src/engine/log/format/merkle.ts";
@@ -214,9 +214,9 @@ describe("consistency", () => {
   });
 });
 
-test("a path for a random tree fits no other index or root", () => {
+test("a path for a random tree fits no other index or root", async () => {
   const size = fc.integer({ min: 2, max: 200 });
-  fc.assert(
+  await fc.assert(
     fc.property(size, fc.nat(), fc.nat(), fc.nat(), (newSize, a, b, at) => {
       const [index, oldSize] = [a % newSize, 1 + (b % newSize)];
       const one = inclusion(index, newSize);

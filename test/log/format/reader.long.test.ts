@@ -1,5 +1,5 @@
 import { beforeAll, expect, spyOn, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes } from "../../../src/engine/base/bytes.ts";
 import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { EMPTY_ROOT } from "../../../src/engine/log/format/merkle.ts";
@@ -66,10 +66,10 @@ test("sizes up to 300: consistency from every smaller size (RFC 6962 section 2.1
   }
 });
 
-test("property: proofs in a big log lead to its roots", () => {
+test("property: proofs in a big log lead to its roots", async () => {
   const all = split32(new LogReader(big, LOG).orderHashes(0, BIG));
   expect(new LogReader(big, LOG).rootAt(BIG)).toEqual(naiveRoot(all));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(BIG), fc.nat(BIG), fc.nat(BIG), (a, b, i) => {
       const reader = new LogReader(big, LOG);
       const [old, size] = [Math.min(a, b) + 1, Math.max(a, b) + 1].map((each) =>
@@ -136,8 +136,8 @@ test("returned bytes are copies", () => {
   expect([reader.rootAt(SMALL), reader.rootAt(255)]).toEqual(roots);
 });
 
-test("property: any range returns entries within the byte limit, and at least one", () => {
-  fc.assert(
+test("property: any range returns entries within the byte limit, and at least one", async () => {
+  await fc.assert(
     fc.property(
       fc.nat(SMALL - 1),
       fc.integer({ min: 1, max: SMALL }),

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   hashCount,
   parseTilePath,
@@ -39,9 +39,9 @@ test("tiles of the trees in the vectors", () => {
   }
 });
 
-test("property: each tile has one path, and a path that parses is the one its tile is written with", () => {
+test("property: each tile has one path, and a path that parses is the one its tile is written with", async () => {
   const level = fc.oneof(fc.nat(63), fc.constant("entries" as const));
-  fc.assert(
+  await fc.assert(
     fc.property(level, fc.maxSafeNat(), fc.integer({ min: 1, max: 256 }), (at, n, width) => {
       expect(parseTilePath(tilePath(at, n, width))).toEqual({ level: at, n, width });
     }),
@@ -59,7 +59,7 @@ test("property: each tile has one path, and a path that parses is the one its ti
     "7",
     "255",
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(piece, { maxLength: 8 }), (pieces) => {
       const text = pieces.join("");
       const address = parseTilePath(text);
@@ -69,8 +69,8 @@ test("property: each tile has one path, and a path that parses is the one its ti
   );
 });
 
-test("property: width of each tile, against counting hashes one by one", () => {
-  fc.assert(
+test("property: width of each tile, against counting hashes one by one", async () => {
+  await fc.assert(
     fc.property(fc.nat(70_000), fc.nat(2), fc.nat(300), (size, level, n) => {
       let count = 0;
       for (let i = 0; i < 256; i++) if ((n * 256 + i + 1) * 256 ** level <= size) count++;

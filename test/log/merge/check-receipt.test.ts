@@ -1,6 +1,6 @@
 /** A receipt in the hands of a stranger: what the storage role prints is accepted, and anything else is not. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../../src/engine/base/ids.ts";
 import { leafHashes } from "../../../src/engine/log/format/merkle.ts";
@@ -81,10 +81,10 @@ test("a changed deadline, time or position in the batch fails the signature", ()
   expect(check('"index":2', '"index":3')).toThrow(expect.objectContaining({ code: "LOG_PROOF" }));
 });
 
-test("a flipped bit anywhere gives a known error code", () => {
+test("a flipped bit anywhere gives a known error code", async () => {
   const line = linesOf(5)[3] as Uint8Array;
   const [entry] = entries(3) as [Uint8Array];
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(line.length - 1), fc.nat(7), (at, bit) => {
       const changed = line.slice();
       changed[at] = (changed[at] as number) ^ (1 << bit);

@@ -1,6 +1,6 @@
 /** The fetcher: its cursor is the last good line, nothing listed is lost, nothing torn survives. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { concatBytes, fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../../src/engine/base/ids.ts";
 import type { StepResult } from "../../../src/engine/log/merge/config.ts";
@@ -499,7 +499,7 @@ describe("what can go wrong", () => {
   });
 });
 
-test("after any crash the next runs list everything once and in order, and everything again from another disk", () => {
+test("after any crash the next runs list everything once and in order, and everything again from another disk", async () => {
   const run = fc.record({
     isWiped: fc.nat(4).map((each) => each === 0),
     more: fc.nat(30),
@@ -508,7 +508,7 @@ test("after any crash the next runs list everything once and in order, and every
     torn: fc.nat(400),
     limit: fc.integer({ min: 1, max: 20 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(run, { maxLength: 12, size: "max" }), (runs) => {
       const disk = newDisk();
       let total = 0;

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { crc32 } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import type { FileChange } from "../../../src/engine/base/effects.ts";
 import {
@@ -205,8 +205,8 @@ describe("queue lines", () => {
     }),
   });
 
-  test("written lines are read back, in steps of any size", () => {
-    fc.assert(
+  test("written lines are read back, in steps of any size", async () => {
+    await fc.assert(
       fc.property(listing, fc.integer({ min: 1, max: 7 }), ({ firstSeq, entries }, countMax) => {
         const hashes = new Uint8Array(entries.flatMap(([each]) => [...each]));
         const bytes = entries.map(([, each]) => each);
@@ -230,10 +230,10 @@ describe("queue lines", () => {
     );
   });
 
-  test("a changed byte makes its line bad, and no later line is read", () => {
+  test("a changed byte makes its line bad, and no later line is read", async () => {
     const raw = encodeQueueLines("a", items);
     const second = raw.indexOf(0x0a) + 1;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(raw.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
         const bytes = raw.slice();
         bytes[at] = bytes[at]! ^ flip;

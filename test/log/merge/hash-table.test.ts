@@ -1,6 +1,6 @@
 /** The set of hashes behind every dedup: against a Map of texts, with hashes ground into few slots. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   emptyTable,
   pickHashes,
@@ -18,8 +18,8 @@ const hash = fc.array(fc.constantFrom(0, 1, 255), { minLength: 6, maxLength: 6 }
   return full;
 });
 
-test("numbers hashes once each in order of arrival, however the table grows", () => {
-  fc.assert(
+test("numbers hashes once each in order of arrival, however the table grows", async () => {
+  await fc.assert(
     fc.property(fc.array(hash, { maxLength: 400, size: "max" }), fc.nat(600), (list, hint) => {
       const table = emptyTable(hint);
       const oracle = new Map<string, number>();

@@ -1,6 +1,6 @@
 /** The queue handler: the order is made once, files never say more than LMDB, nothing is lost. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, nodeId } from "../../../src/engine/base/ids.ts";
 import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
@@ -756,7 +756,7 @@ describe("crashes", () => {
 });
 
 /** The oracle knows only which hashes were accepted: in the end each stands in the order exactly once. */
-test("any interleaving of adds, copies, fetches, queue runs and crashes: each accepted entry once", () => {
+test("any interleaving of adds, copies, fetches, queue runs and crashes: each accepted entry once", async () => {
   const action = fc.record({
     what: fc.constantFrom(
       "add",
@@ -775,7 +775,7 @@ test("any interleaving of adds, copies, fetches, queue runs and crashes: each ac
     pick: fc.nat(600),
     numbers: fc.array(fc.nat(60), { minLength: 1, maxLength: 12 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 80, size: "max" }), (actions) => {
       const cluster = new QueueCluster("a,b,c");
       const ids = names("a,b,c");

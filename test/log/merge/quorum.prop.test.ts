@@ -3,7 +3,7 @@
  * secondaries.
  */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   evaluateQuorum,
   nextSignableSize,
@@ -35,7 +35,7 @@ const cluster = fc
       })),
     }),
   );
-const eachK = (check: (sizes: QuorumSizes, k: number) => void): void =>
+const eachK = (check: (sizes: QuorumSizes, k: number) => void): Promise<void> =>
   fc.assert(
     fc.property(cluster, (sizes) => {
       for (let k = 0; k <= SECONDARIES_MAX + 1; k++) check(sizes, k);
@@ -45,24 +45,24 @@ const eachK = (check: (sizes: QuorumSizes, k: number) => void): void =>
 const sizesOf = ({ positions }: QuorumSizes): number[] => positions.map(({ size }) => size);
 
 describe("quorum", () => {
-  test("the signable size is the largest that k secondaries have verified, and none with fewer than k", () => {
-    eachK((sizes, k) =>
+  test("the signable size is the largest that k secondaries have verified, and none with fewer than k", async () => {
+    await eachK((sizes, k) =>
       expect(signableSize(sizes.currentSize, sizesOf(sizes), k)).toBe(
         counted(sizes.currentSize, sizesOf(sizes), k),
       ),
     );
   });
 
-  test("the stricter reading needs one more copy, and never gives a larger size", () => {
-    eachK((sizes, k) => {
+  test("the stricter reading needs one more copy, and never gives a larger size", async () => {
+    await eachK((sizes, k) => {
       const { size, otherReading } = evaluateQuorum(sizes, k);
       expect(otherReading).toBe(counted(Math.max(0, ...sizesOf(sizes)), sizesOf(sizes), k + 1));
       if (otherReading !== null) expect(otherReading).toBeLessThanOrEqual(size as number);
     });
   });
 
-  test("at least k counted secondaries have verified the size, unless there is nothing to sign", () => {
-    eachK((sizes, k) => {
+  test("at least k counted secondaries have verified the size, unless there is nothing to sign", async () => {
+    await eachK((sizes, k) => {
       const { size, counted: names } = evaluateQuorum(sizes, k);
       for (const name of names)
         expect(
@@ -72,8 +72,8 @@ describe("quorum", () => {
     });
   });
 
-  test("the size can be signed once all awaited secondaries have caught up, and not with one fewer", () => {
-    eachK((sizes, k) => {
+  test("the size can be signed once all awaited secondaries have caught up, and not with one fewer", async () => {
+    await eachK((sizes, k) => {
       const signable = signableSize(sizes.currentSize, sizesOf(sizes), k);
       for (let wanted = 0; wanted <= sizes.currentSize; wanted++) {
         const wait = quorumShortfall(sizes, k, wanted);
@@ -97,8 +97,8 @@ describe("quorum", () => {
     });
   });
 
-  test("the next size is the smallest above the signable one, and null only if everything can be signed", () => {
-    eachK((sizes, k) => {
+  test("the next size is the smallest above the signable one, and null only if everything can be signed", async () => {
+    await eachK((sizes, k) => {
       const signable = signableSize(sizes.currentSize, sizesOf(sizes), k) ?? 0;
       const next = nextSignableSize(sizes, signable);
       expect(next === null).toBe(signable === sizes.currentSize);

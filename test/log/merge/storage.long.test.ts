@@ -1,6 +1,6 @@
 /** The storage role: receipts, repeats, storage quorum, listing, serving, settling, admission. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
 import { encodeBundle, entryCountOf } from "../../../src/engine/log/format/entry.ts";
@@ -772,8 +772,8 @@ describe("three storage nodes, any interleaving", () => {
   });
 
   /** I6: a receipt that leaves names an entry that is on `quorum` disks at that moment; the same entry, the same bytes. */
-  test("an issued receipt is backed by a quorum, and never changes", () => {
-    fc.assert(
+  test("an issued receipt is backed by a quorum, and never changes", async () => {
+    await fc.assert(
       fc.property(
         fc.array(action, { maxLength: 120, size: "max" }),
         fc.integer({ min: 1, max: 3 }),

@@ -1,6 +1,6 @@
 /** The decisions of `cairn node install`, on modelled machines, and the files that it reads back. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { parseUnit } from "../../../src/cmd/node/install/service.ts";
 import { unitText } from "../../../src/cmd/node/unit.ts";
 import {
@@ -90,10 +90,10 @@ class Machine {
   }
 }
 
-test("an install finishes whatever earlier ones left undone, and the next changes nothing", () => {
+test("an install finishes whatever earlier ones left undone, and the next changes nothing", async () => {
   const word = fc.constantFrom("x", "y");
   const release = fc.record({ binary: fc.nat(1), zone: word, unit: word });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(release, fc.nat(9))), release, (interrupted, last) => {
       const machine = new Machine();
       for (const [each, stepsMax] of interrupted) machine.install(each, stepsMax);
@@ -106,9 +106,9 @@ test("an install finishes whatever earlier ones left undone, and the next change
   );
 });
 
-test("the same line on every machine, in any order and at once, makes one secret", () => {
+test("the same line on every machine, in any order and at once, makes one secret", async () => {
   const run = fc.record({ name: fc.constantFrom(...NAMES), answering: fc.subarray(NAMES) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(run), (runs) => {
       const secrets = new Map<string, string>();
       for (const [at, { name, answering }] of [...runs, { name: "a", answering: [] }].entries()) {

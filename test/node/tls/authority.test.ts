@@ -1,7 +1,7 @@
 /** The cluster's own authority: where its key comes from, when a node adopts it, and when a certificate is due. */
 import { expect, test } from "bun:test";
 import { X509Certificate } from "node:crypto";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { toPromise } from "../../../src/engine/host/task.ts";
 import { certificatesOf } from "../../../src/engine/log/format/pem.ts";
 import { authorityBundleOf, issueNodeCertificate } from "../../../src/engine/node/tls/x509.ts";
@@ -67,7 +67,7 @@ test("a second rotation is refused until the first is finished", () => {
 
 test("a node whose store lags never goes back to an earlier authority, and ends with the newest", async () => {
   const step = fc.constantFrom("secret", "rotate", "finish", "follow", "apply", "refill");
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 30 }), async (steps) => {
+  const property = fc.property(fc.array(step, { maxLength: 30 }), async (steps) => {
     const history = [new State()];
     let [applied, adopted] = [0, null];
     const newest = () => history.at(-1);
@@ -100,14 +100,14 @@ test("a node whose store lags never goes back to an earlier authority, and ends 
   await fc.assert(property, { numRuns: 150 });
 });
 
-test("a certificate that is not due is valid for clocks that differ by two thirds of its lifetime", () => {
+test("a certificate that is not due is valid for clocks that differ by two thirds of its lifetime", async () => {
   const [time, lifetime] = [fc.integer({ min: -500, max: 500 }), fc.integer({ min: 3, max: 300 })];
   const property = fc.property(time, lifetime, lifetime, (nowMs, issuedForMs, lifetimeMs) => {
     const held = { ...validityAt(0, issuedForMs), names: ["a"] };
     if (isCertificateDue(held, { names: ["a"], lifetimeMs }, nowMs)) return;
     expect(Math.min(nowMs - held.fromMs, held.toMs - nowMs)).toBeGreaterThan((2 * lifetimeMs) / 3);
   });
-  fc.assert(property, { numRuns: 2_000 });
+  await fc.assert(property, { numRuns: 2_000 });
   const held = { ...validityAt(0, 90), names: ["a"] };
   expect(isCertificateDue(held, { names: ["a"], lifetimeMs: 90 }, 29)).toBe(false);
   expect(isCertificateDue(held, { names: ["a", "b"], lifetimeMs: 90 }, 0)).toBe(true);

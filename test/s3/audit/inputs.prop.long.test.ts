@@ -3,7 +3,7 @@
  * verifier ends with a verdict or an error of the manual, and accepts only what is true.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, lenientText, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
@@ -67,18 +67,13 @@ function bucket(): Operator {
 
 test("no entry that others add to the log changes an audit", async () => {
   const entry = fc.oneof(fc.uint8Array({ minLength: 1, maxLength: 300, size: "max" }), damages);
-  const property = fc.asyncProperty(
-    fc.array(entry, { minLength: 20, maxLength: 40 }),
-    async (added) => {
-      const operator = bucket();
-      const leaf = operator.entries[3]!;
-      const entries = added.map((each) =>
-        each instanceof Uint8Array ? each : damaged(leaf, each),
-      );
-      operator.entries.push(...entries.filter((each) => Buffer.compare(each, leaf) !== 0));
-      expect((await operator.audit()).hashed).toBe(2);
-    },
-  );
+  const property = fc.property(fc.array(entry, { minLength: 20, maxLength: 40 }), async (added) => {
+    const operator = bucket();
+    const leaf = operator.entries[3]!;
+    const entries = added.map((each) => (each instanceof Uint8Array ? each : damaged(leaf, each)));
+    operator.entries.push(...entries.filter((each) => Buffer.compare(each, leaf) !== 0));
+    expect((await operator.audit()).hashed).toBe(2);
+  });
   await fc.assert(property, { ...RUNS, numRuns: 30 });
 });
 
@@ -96,7 +91,7 @@ test.each([
   const { versions } = (await operator.audit()).saved;
   const records = await operator.history();
   let refusedCount = 0;
-  const property = fc.asyncProperty(damages, async (damage) => {
+  const property = fc.property(damages, async (damage) => {
     operator.change = (name, honest) =>
       name === target || name.startsWith(`${target}/`) ? damaged(honest, damage) : honest;
     const report = await outcomeOf(() => operator.audit({ trust }));
@@ -111,7 +106,7 @@ test.each([
   expect(refusedCount).toBeGreaterThan(40);
 });
 
-test("a record has one spelling, and only text that can be sent back", () => {
+test("a record has one spelling, and only text that can be sent back", async () => {
   const honest = utf8(bucket().records()[2]!);
   const property = fc.property(fc.oneof(damages, fc.json()), (input) => {
     const text = typeof input === "string" ? input : lenientText(damaged(honest, input));
@@ -120,7 +115,7 @@ test("a record has one spelling, and only text that can be sent back", () => {
     expect(recordText(record)).toBe(text);
     expect(() => new Date(record.timeMs).toISOString()).not.toThrow();
   });
-  fc.assert(property, { ...RUNS, numRuns: 3_000 });
+  await fc.assert(property, { ...RUNS, numRuns: 3_000 });
   expect(parseRecord(fromUtf8(honest).replace("%", "\\ud800"))).toBeNull();
 });
 
@@ -140,14 +135,14 @@ test("a damaged proof is refused, or proves the same record", async () => {
     return recordText(opened.record);
   };
   expect(verify(honest)).toBe(record);
-  const property = fc.asyncProperty(damages, async (damage) => {
+  const property = fc.property(damages, async (damage) => {
     const text = lenientText(damaged(utf8(honest), damage));
     expect((await outcomeOf(() => verify(text))) ?? record).toBe(record);
   });
   await fc.assert(property, { ...RUNS, numRuns: 1_000 });
 });
 
-test("a witness's answer gives its true cosignature, a size, or a printable reason", () => {
+test("a witness's answer gives its true cosignature, a size, or a printable reason", async () => {
   const note = bucket().checkpoint();
   const line = `${note.split("\n").at(-4)}\n`;
   const bodies = fc.oneof(
@@ -168,6 +163,6 @@ test("a witness's answer gives its true cosignature, a size, or a printable reas
       else expect(Number.isSafeInteger(verdict.size)).toBe(true);
     },
   );
-  fc.assert(property, { ...RUNS, numRuns: 2_000, examples: [[409, utf8("3\n")]] });
+  await fc.assert(property, { ...RUNS, numRuns: 2_000, examples: [[409, utf8("3\n")]] });
   expect(kinds.size).toBe(3);
 });

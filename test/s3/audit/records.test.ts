@@ -1,6 +1,6 @@
 /** The records that the leader writes, and what an auditor makes of them. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { toPromise, until } from "../../../src/engine/host/task.ts";
@@ -238,9 +238,9 @@ test("a version is adopted once, only while it is there, and again after a resta
   expect(ops().slice(5)).toEqual(["end", "start", "adopt a"]);
 });
 
-test("whatever clients do, the records add up to the listing", () => {
+test("whatever clients do, the records add up to the listing", async () => {
   const step = fc.tuple(fc.nat(5), fc.constantFrom("a", "b\n", "é"), fc.nat(30));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
       const master = audited();
       const stamps = [0];
@@ -365,8 +365,8 @@ test("a second leaf, another one, or one beyond the records is a finding, and an
   expect(() => add(leafFor(texts[5]!), 7)).toThrow("only 5 records");
 });
 
-test("pieces are hashed at their sizes, however the stream is cut", () => {
-  fc.assert(
+test("pieces are hashed at their sizes, however the stream is cut", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.uint8Array(), { minLength: 1 }),
       fc.integer({ min: 1, max: 20 }),

@@ -1,6 +1,6 @@
 /** What `s3 import` may delete and replace, with the real importer between two stores in memory. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { readUnchanged } from "../../../src/engine/client/copier/source-object.ts";
 import { BucketImporter } from "../../../src/engine/client/s3-import/bucket.ts";
 import { attempt, type ImportJob } from "../../../src/engine/client/s3-import/job.ts";
@@ -63,62 +63,59 @@ const worlds = fc.record({
 
 test("an import destroys only what the source's own users have replaced or deleted", async () => {
   let destroyedCount = 0;
-  const property = fc.asyncProperty(
-    worlds,
-    async ({ vendor, isVersioned, listsBuckets, steps }) => {
-      const stores = new Stores();
-      const { source, target } = stores;
-      Object.assign(source, { isMinio: vendor === "minio", isSeaweed: vendor === "seaweed" });
-      if (isVersioned) source.settings.set("versioning", VERSIONING);
-      if (!listsBuckets) source.denied.add("");
-      /** Each body is written once. These are the ones that a user of the source has destroyed. */
-      const givenUp = new Set<string>();
-      const asUser = (change: () => void): void => {
-        const before = source.bodies;
-        change();
-        for (const body of before) if (!source.bodies.includes(body)) givenUp.add(body);
-      };
-      const importChecked = async (): Promise<string[]> => {
-        const before = target.bodies;
-        const differences = await stores.import();
-        const destroyed = before.filter((body) => !target.bodies.includes(body));
-        expect(destroyed.filter((body) => !givenUp.has(body))).toEqual([]);
-        destroyedCount += destroyed.length;
-        return differences;
-      };
-      for (const [at, [kind, count]] of steps.entries()) {
-        const key = KEYS[count % KEYS.length]!;
-        if (kind === "put") asUser(() => source.write(key, `there ${at}`));
-        if (kind === "delete") asUser(() => source.write(key, null));
-        if (kind === "purge")
-          asUser(() => source.remove(key, source.objects.get(key)?.[0]?.id ?? ""));
-        if (kind === "empty") asUser(() => source.objects.clear());
-        if (kind === "rebuild") stores.rebuild();
-        if (kind === "edit policy" && vendor === "aws") source.createdMs = source.tick();
-        if (kind === "write here") target.write(key, `here ${at}`);
-        if (kind === "empty here") target.objects.clear();
-        if (kind === "shorten") stores.shortenMarks();
-        if (kind === "rebuild soon") {
-          // The source is lost while the import runs, and an application writes to the new one.
-          let leftCount = 12 + count;
-          source.beforeRequest = () => {
-            if (leftCount-- !== 0) return;
-            stores.rebuild();
-            source.write(key, `new ${at}`);
-          };
-        }
-        if (kind === "import" || kind === "rebuild soon") await importChecked();
-        source.beforeRequest = () => {};
+  const property = fc.property(worlds, async ({ vendor, isVersioned, listsBuckets, steps }) => {
+    const stores = new Stores();
+    const { source, target } = stores;
+    Object.assign(source, { isMinio: vendor === "minio", isSeaweed: vendor === "seaweed" });
+    if (isVersioned) source.settings.set("versioning", VERSIONING);
+    if (!listsBuckets) source.denied.add("");
+    /** Each body is written once. These are the ones that a user of the source has destroyed. */
+    const givenUp = new Set<string>();
+    const asUser = (change: () => void): void => {
+      const before = source.bodies;
+      change();
+      for (const body of before) if (!source.bodies.includes(body)) givenUp.add(body);
+    };
+    const importChecked = async (): Promise<string[]> => {
+      const before = target.bodies;
+      const differences = await stores.import();
+      const destroyed = before.filter((body) => !target.bodies.includes(body));
+      expect(destroyed.filter((body) => !givenUp.has(body))).toEqual([]);
+      destroyedCount += destroyed.length;
+      return differences;
+    };
+    for (const [at, [kind, count]] of steps.entries()) {
+      const key = KEYS[count % KEYS.length]!;
+      if (kind === "put") asUser(() => source.write(key, `there ${at}`));
+      if (kind === "delete") asUser(() => source.write(key, null));
+      if (kind === "purge")
+        asUser(() => source.remove(key, source.objects.get(key)?.[0]?.id ?? ""));
+      if (kind === "empty") asUser(() => source.objects.clear());
+      if (kind === "rebuild") stores.rebuild();
+      if (kind === "edit policy" && vendor === "aws") source.createdMs = source.tick();
+      if (kind === "write here") target.write(key, `here ${at}`);
+      if (kind === "empty here") target.objects.clear();
+      if (kind === "shorten") stores.shortenMarks();
+      if (kind === "rebuild soon") {
+        // The source is lost while the import runs, and an application writes to the new one.
+        let leftCount = 12 + count;
+        source.beforeRequest = () => {
+          if (leftCount-- !== 0) return;
+          stores.rebuild();
+          source.write(key, `new ${at}`);
+        };
       }
-      const differences = await importChecked();
-      const isHiding = source.isMinio && steps.some(([, count]) => count % KEYS.length === 1);
-      const areEqual = () => Bun.deepEquals(target.bodies.sort(), source.bodies.sort());
-      if (differences.length === 0 && !isHiding) expect(areEqual()).toBe(true);
-      const isMixed = steps.some(([kind]) => kind === "write here");
-      if (isHiding || isMixed || source.objects.size === 0) return;
-      expect([await stores.import(true), areEqual()]).toEqual([[], true]);
-    },
-  );
+      if (kind === "import" || kind === "rebuild soon") await importChecked();
+      source.beforeRequest = () => {};
+    }
+    const differences = await importChecked();
+    const isHiding = source.isMinio && steps.some(([, count]) => count % KEYS.length === 1);
+    const areEqual = () => Bun.deepEquals(target.bodies.sort(), source.bodies.sort());
+    if (differences.length === 0 && !isHiding) expect(areEqual()).toBe(true);
+    const isMixed = steps.some(([kind]) => kind === "write here");
+    if (isHiding || isMixed || source.objects.size === 0) return;
+    expect([await stores.import(true), areEqual()]).toEqual([[], true]);
+  });
   await fc.assert(property, { numRuns: 500 });
   // This seed reaches a source that is rebuilt during an import, which most miss.
   await fc.assert(property, { seed: 119, numRuns: 1_000 });

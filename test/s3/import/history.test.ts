@@ -1,6 +1,6 @@
 /** The decisions of `s3 import` for one key and for settings, over seeded histories with kills. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type Original,
   type Present,
@@ -67,8 +67,8 @@ class Stores {
 const shapeOf = (versions: readonly Present[]): unknown[] =>
   versions.map(({ isMarker, mark }) => (isMarker ? "marker" : mark));
 
-test("after any changes and kills, one run makes the histories equal, and copies no version twice", () => {
-  fc.assert(
+test("after any changes and kills, one run makes the histories equal, and copies no version twice", async () => {
+  await fc.assert(
     fc.property(stepsOf(), (steps) => {
       const stores = new Stores();
       for (const [kind, count] of steps) stores.take(kind, count);
@@ -84,8 +84,8 @@ test("after any changes and kills, one run makes the histories equal, and copies
   );
 });
 
-test("what no import wrote is never removed, and no write hides it unless the source has it too", () => {
-  fc.assert(
+test("what no import wrote is never removed, and no write hides it unless the source has it too", async () => {
+  await fc.assert(
     fc.property(stepsOf("foreign"), (steps) => {
       const stores = new Stores();
       for (const [kind, count] of steps) {

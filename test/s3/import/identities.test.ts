@@ -1,6 +1,6 @@
 /** The steps by which `s3 import` carries MinIO's identities over, against a model of both stores. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   IdentityPlan,
   type IdentityStep,
@@ -139,8 +139,8 @@ class Cluster {
   }
 }
 
-test("no step makes a key stronger than it is in MinIO, and every other outcome is listed", () => {
-  fc.assert(
+test("no step makes a key stronger than it is in MinIO, and every other outcome is listed", async () => {
+  await fc.assert(
     fc.property(fc.array(exports, { minLength: 2, maxLength: 2 }), ([first, second]) => {
       const cluster = new Cluster();
       const names = ["u", "v", "s"];

@@ -1,7 +1,7 @@
 /** What the leader refuses for Object Lock, whatever a gateway sends and whatever its own clock says. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
 import { auditHash, parseRecord } from "../../../src/engine/s3/audit/record.ts";
 import { type CommandOf, deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
@@ -152,7 +152,7 @@ test("the default retention counts from the agreed time, for puts, copies and up
   expect(master.find("copy")?.isHeld).toBeNull();
 });
 
-test("no sequence of commands takes a locked version or its data away", () => {
+test("no sequence of commands takes a locked version or its data away", async () => {
   const retention = fc.option(
     fc.record({ mode: fc.constantFrom<LockMode>("COMPLIANCE", "GOVERNANCE"), untilMs: fc.nat(40) }),
   );
@@ -160,7 +160,7 @@ test("no sequence of commands takes a locked version or its data away", () => {
     ...["put", "copy", "delete", "expire", "mark", "retain", "hold", "tag", "suspend", "drop"],
   );
   const step = fc.record({ kind, pick: fc.nat(), retention, flag: fc.boolean() });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 30, maxLength: 40 }), (steps) => {
       const master = new Locked();
       const ids = ["null"];
