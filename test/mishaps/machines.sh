@@ -94,7 +94,7 @@ shifted() { # OFFSET COMMAND…
   LD_PRELOAD=$FAKE_CLOCK FAKETIME=$1 FAKETIME_DONT_FAKE_MONOTONIC=1 "${@:2}"
 }
 FAKE_CLOCK=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1)
-cc -std=gnu23 -o bin/no-ipv6 "$MISHAPS/no-ipv6.c"
+"$CC" -std=gnu23 -o bin/no-ipv6 "$MISHAPS/no-ipv6.c"
 # Puts nginx in front of alpha's S3 port, with these further settings.
 front() {
   [ ! -s nginx.pid ] || { kill "$(< nginx.pid)" && eventually '[ ! -e nginx.pid ]'; }

@@ -36,6 +36,7 @@ describe.skipIf(!canRun)(`mishaps (needs root, ${TOOLS.join(", ")})`, () => {
     const machines = readFileSync(join(import.meta.dir, "machines.sh"), "utf8");
     const script = [
       `PATH=$PATH:${shellQuote(dirname(Bun.which("nginx") ?? ""))}`,
+      `CC=${shellQuote(Bun.which("cc") ?? "")}`,
       `MISHAPS=${shellQuote(import.meta.dir)}`,
       machines,
       ...rows.map(scriptOf),
