@@ -10,15 +10,20 @@ import { fromLibc } from "../store/os/libc.ts";
 
 /** The ioctl that sets close-on-exec, so that no child inherits a client. fcntl(2) would need a variadic call. */
 const FIOCLEX = process.platform === "darwin" ? 0x2000_6601 : 0x5451;
+const [SOL_SOCKET, SO_LINGER] = process.platform === "darwin" ? [0xffff, 0x80] : [1, 13];
+/** A `struct linger` that is turned off, so that a close is orderly. */
+const NO_LINGER = new Int32Array(2);
 
+const { i32, ptr, u64 } = FFIType;
 const load = () =>
   fromLibc({
-    dup: { args: [FFIType.i32], returns: FFIType.i32 },
-    ioctl: { args: [FFIType.i32, FFIType.u64], returns: FFIType.i32 },
+    dup: { args: [i32], returns: i32 },
+    ioctl: { args: [i32, u64], returns: i32 },
+    setsockopt: { args: [i32, i32, i32, ptr, i32], returns: i32 },
   });
 let libc: ReturnType<typeof load> | undefined;
 
-export type MovableSocket = Pick<Bun.Socket<unknown>, "close">;
+export type MovableSocket = Pick<Bun.Socket<unknown>, "terminate">;
 
 /** Duplicates a socket's descriptor and closes the socket. Null means that this failed, and the connection is lost. */
 export function detachSocket(socket: MovableSocket): number | null {
@@ -27,9 +32,13 @@ export function detachSocket(socket: MovableSocket): number | null {
     throw new EngineError("FAILED", "no C library with dup is found on this system");
   // The runtime's types lack `fd`, which its own `node:net` uses.
   const fd = libc.dup((socket as MovableSocket & { fd: number }).fd);
-  if (fd >= 0) libc.ioctl(fd, FIOCLEX);
-  socket.close();
-  return fd < 0 ? null : fd;
+  // With bytes in flight both ways, the runtime's `close` shuts the connection down and discards its input.
+  // `terminate` only marks it to be reset at its last close, and that mark can be taken back.
+  socket.terminate();
+  if (fd < 0) return null;
+  libc.setsockopt(fd, SOL_SOCKET, SO_LINGER, NO_LINGER, NO_LINGER.byteLength);
+  libc.ioctl(fd, FIOCLEX);
+  return fd;
 }
 
 /** Wraps a descriptor in a socket. On failure it resolves to false, and calls no handler. */

@@ -34,7 +34,7 @@ const LINGER_MS = 1_000;
 /** The socket methods that a channel uses. A write may be partial; `drain` then signals free buffer space. */
 export type ChannelSocket = Pick<
   Bun.Socket<unknown>,
-  "write" | "shutdown" | "end" | "pause" | "resume" | "setNoDelay" | "setKeepAlive" | "close"
+  "write" | "shutdown" | "end" | "pause" | "resume" | "setNoDelay" | "setKeepAlive" | "terminate"
 >;
 
 /** A channel on its way to another thread. It has received one frame, and sent none. */
