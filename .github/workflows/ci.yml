@@ -27,6 +27,9 @@ jobs:
         with:
           go-version: "1.27"
           cache-dependency-path: test/interop/**/go.sum
+      - uses: actions/setup-python@v5.6.0
+        with:
+          python-version: "3.15"
       - uses: mamba-org/setup-micromamba@v2.0.5
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

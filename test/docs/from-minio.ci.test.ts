@@ -72,7 +72,7 @@ test.skipIf(
         export OLD_ENDPOINT=${minio.endpoint} OLD_ACCESS_KEY=${USER} OLD_SECRET_KEY=${PASSWORD}
         export CAIRN_CLUSTER='${bench.data}' MC_CONFIG_DIR="$PWD/mc" AWS_EC2_METADATA_DISABLED=true
         export PATH="$PATH:${process.env["PATH"]}"
-        python3() { '${Bun.which(PYTHON!)}' "$@"; }`;
+        python3() { '${PYTHON}' "$@"; }`;
       await Bun.write(join(bench.folder, "move.sh"), [preamble, BLOCKS[0], ...blocks].join("\n"));
       const { status, stdout, stderr } = await shell("bash move.sh", { folder: bench.folder });
       expect(status, stdout + stderr).toBe(0);

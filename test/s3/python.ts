@@ -1,4 +1,5 @@
-/** The Python interpreter that has boto3, if there is one. */
-export const PYTHON = ["python3", "/usr/bin/python3"].find(
-  (python) => Bun.which(python) !== null && Bun.spawnSync([python, "-c", "import boto3"]).success,
-);
+const python = Bun.which("python3");
+
+/** The path of the Python interpreter, if that has boto3. */
+export const PYTHON =
+  python !== null && Bun.spawnSync([python, "-c", "import boto3"]).success ? python : undefined;
