@@ -121,28 +121,21 @@ test("a command that opens no store needs no temporary folder", async () => {
     });
 });
 
-describe("a command that opens the store reports an unusable temporary folder", () => {
-  const refusal = async (temporary: string): Promise<string> => {
-    await using folder = await emptyFolder();
-    const node = join(folder.path, "node");
-    expect((await cairn(["node", "init", "--dir", node])).status).toBe(0);
-    const { stdout, status } = await cairn(["node", "run", "--dir", node, "--json"], {
+// The runtime then loads the store's addon from memory. The mishaps have a folder that is mounted noexec.
+test.each([
+  ["missing", "/nonexistent"],
+  ["a file", BINARY],
+])("a node stores a key although the temporary folder is %s", async (_, temporary) => {
+  await using folder = await emptyFolder();
+  const words = ["up", "--nodes", "1", "--data", join(folder.path, "data")];
+  const { stdout, status } = await cairn(
+    [...words, "--run", "cairn kv put k kept; cairn kv get k"],
+    {
       env: { TMPDIR: temporary, BUN_TMPDIR: temporary },
-    });
-    expect(status).toBe(1);
-    const { code, message } = JSON.parse(stdout).error;
-    return `${code}: ${message}`;
-  };
-
-  test("a folder that is missing", async () =>
-    expect(await refusal("/nonexistent")).toStartWith(
-      "TEMP_DIR_UNUSABLE: the store's native code cannot be unpacked into /nonexistent: ",
-    ));
-
-  test("a folder that is a file", async () =>
-    expect(await refusal(BINARY)).toStartWith(
-      `TEMP_DIR_UNUSABLE: the store's native code cannot be unpacked into ${BINARY}: `,
-    ));
+    },
+  );
+  expect(status).toBe(0);
+  expect(stdout).toContain("kept");
 });
 
 test("an unusable system library is named, and the temporary directory is not blamed", async () => {

@@ -75,7 +75,12 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.block-reused-before-its-answers",
     test: ["s3/block-reuse", "keep their own bytes"],
-    edits: [["if (neededCount === 0) arrived?.();", "this.spare.release(block); $&"]],
+    edits: [
+      [
+        "if (neededCount === 0) arrived?.();",
+        "for (const block of blocks) this.spare.release(block); $&",
+      ],
+    ],
   },
   {
     name: "table.shared-buffer-freed",
