@@ -64,6 +64,11 @@ export function assessQuorums(
   const withRole = (role: string): string[] =>
     nodes.filter(({ roles }) => roles.includes(role)).map(({ id }) => id);
   const primary = log?.primary ?? null;
+  // The roles may predate a promotion. The new primary is then no secondary, and the old one is about to be one.
+  const secondaries = [
+    ...(primary === null ? [] : withRole("primary")),
+    ...withRole("secondary"),
+  ].filter((id) => id !== primary);
   const hasS3 = nodes.some(({ status }) => status?.security.listen.s3 != null);
   const stores = storesOf(seen).map(({ id }) => id);
   const grow = "add a member with `cairn node add NODE`";
@@ -99,9 +104,10 @@ export function assessQuorums(
     ),
     judge(
       ofLog(LOG_SECONDARIES, unsigned, "secondary"),
-      withRole("secondary"),
+      secondaries,
       log?.backupquorum ?? 0,
       (node) =>
+        node.roles.includes("secondary") &&
         !isGaugeSet(node, METRICS.damaged, "log") &&
         !isGaugeSet(node, METRICS.diskFull) &&
         !brokenLinks.some(({ from, to }) => from === primary && to === node.id),
