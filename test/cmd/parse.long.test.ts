@@ -80,7 +80,7 @@ describe("every string option of every command keeps hostile values", () => {
       test(`cairn ${spec.name} --${option.name}`, () => {
         const required = spec.args.filter((arg) => arg.optional !== true).map(() => "word");
         for (const { name, isRequired } of spec.options)
-          if (isRequired) required.push(`--${name}=1`);
+          if (isRequired && name !== option.name) required.push(`--${name}=1`);
         for (const value of hostileWords) {
           const ways = [
             [`--${option.name}=${value}`],

@@ -98,7 +98,9 @@ export async function startMachine(root: string, data: DataConfig, stalled: Read
       skippedMs += ROUND_MS;
       for (const shard of lane.chunks.shards())
         for (const id of (await toPromise(lane.chunks.list(shard))).misplaced)
-          await toPromise(toLane.call("settle", id, null, ["a"])).catch(unlessRefused);
+          await toPromise(
+            toLane.call("settle", id, null, { holders: ["a"], shards: [], doubted: [] }),
+          ).catch(unlessRefused);
       mirrors.check();
       await rest();
     },

@@ -17,7 +17,7 @@ test.each([
 });
 
 test.each([
-  ["drop 1.1 on b", /a → b {2}volume\.write .*\(dropped\)/],
+  ["drop 1.1 on b", /a → b {2}volume\.write .*\(1\.1 dropped\)/],
   ["drop volume.ack b→a next=1", /b → a {2}volume\.ack .*\(lost\)/],
   ["hold volume.write a→b", /a → b {2}volume\.write .*\(held\)/],
 ])("after `%s`, why leads from the write over that message to the resend", (fault, message) => {

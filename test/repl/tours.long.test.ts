@@ -122,7 +122,7 @@ describe("fixtures", () => {
   test.each([
     [
       "nodes = 3",
-      "area is missing, expected one of merge, log, promotion, witness, sync, table, volume, snapshot, attach, node",
+      "area is missing, expected one of merge, log, promotion, witness, sync, table, volume, snapshot, attach, assign, node",
     ],
     ['area = "merge"\nbackupqorum = 2', 'unknown key "backupqorum"; did you mean backupquorum?'],
     ['area = "merge"\n\nsize = \nseed = 2', "f.toml:3: "],

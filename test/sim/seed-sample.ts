@@ -7,7 +7,7 @@ import { SAMPLES, type SeedGroup, sampleOf } from "./samples.ts";
 const REPEATED = [1, 2, 3, 4, 5, 6];
 
 /** The areas whose sample must have a seed that begins with the history of an old cluster. */
-const AGED_AREAS = ["sync", "table", "volume", "snapshot", "attach", "node"];
+const AGED_AREAS = ["sync", "table", "volume", "snapshot", "attach", "node", "erasure"];
 
 export function testSeedsOf(group: SeedGroup): void {
   for (const [name, count] of Object.entries<number>(SAMPLES[group])) {
