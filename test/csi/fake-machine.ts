@@ -25,6 +25,8 @@ export class FakeMachine {
   /** The copies of mounts in other containers. They last until their folder is removed. */
   copies: DeviceMount[] = [];
   readonly targets = new Set<string>();
+  /** The mount options that each target was last bound with. */
+  readonly boundFlags = new Map<string, readonly string[]>();
   /** What must never happen, and did. */
   readonly harm: string[] = [];
   startCount = 0;
@@ -105,7 +107,8 @@ export class FakeMachine {
           if (this.hasErrors) throw failure("permission denied");
           this.writable(this.volumeOf(device)).fileSystemBytes = this.sizeOf(device);
         }),
-      bind: async ({ source, target, isBlock, isReadOnly }) => {
+      bind: async ({ source, target, isBlock, isReadOnly, flags }) => {
+        this.boundFlags.set(target, flags);
         await step("create target", () => this.targets.add(target));
         const device = isBlock ? source : (this.mountAt(source)?.device ?? "the root disk");
         if (device === "the root disk") this.harm.push("a pod has got the bare staging folder");

@@ -16,6 +16,8 @@ async function written(): Promise<CsiWorld> {
   world.machines.m1.contentAt("/pod/db").data.push("precious");
   return world;
 }
+const withOptions = (...mountFlags: string[]) =>
+  use("db", { ...FILE_SYSTEM, mount: { mountFlags } });
 const machineOf = (world: CsiWorld) => world.cluster.status("db")["assignment"]?.machine;
 const passTime = (world: CsiWorld) => world.run(world.sleep(60_000));
 
@@ -55,6 +57,13 @@ test("publishing never binds an empty staging folder", async () => {
     "/stage/db has another file system than that of db",
     null,
   ]);
+});
+
+test("a pod that only reads gets the volume's mount options too", async () => {
+  const world = new CsiWorld();
+  await world.ok("controller", "CreateVolume", claim("db"));
+  await world.mount("m1", { ...withOptions("nosuid", "noexec"), readonly: true });
+  expect(world.machines.m1.boundFlags.get("/pod/db")).toEqual(["nosuid", "noexec"]);
 });
 
 const shown = (body: object, nowMs = 0): NodeReply => ({ status: 200, body, nowMs });

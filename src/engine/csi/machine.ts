@@ -56,6 +56,8 @@ export type BindOptions = {
   readonly target: string;
   readonly isBlock: boolean;
   readonly isReadOnly: boolean;
+  /** The options with which the source is mounted. */
+  readonly flags: readonly string[];
 };
 
 export type CsiMounts = {

@@ -121,7 +121,8 @@ export class CsiNode {
       // A bind becomes read-only in a second step, which was interrupted.
       await mounts.unmount(target);
     }
-    await mounts.bind({ source: isBlock ? device : stagingPath, target, isBlock, isReadOnly });
+    const source = isBlock ? device : stagingPath;
+    await mounts.bind({ source, target, isBlock, isReadOnly, flags: use.mountFlags });
   }
 
   private async unpublish(target: string): Promise<void> {

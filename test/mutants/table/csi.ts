@@ -44,6 +44,11 @@ export const csiMutants: readonly Mutant[] = [
     edits: [["csi/staging", "mounted?.device !== device", "false"]],
   },
   {
+    name: "csi.reader-loses-nosuid",
+    test: ["csi/node", "gets the volume's mount options too"],
+    edits: [["csi/node", "flags: «use.mountFlags»", "[]"]],
+  },
+  {
     name: "csi.live-machine-displaced",
     test: ["csi/node", "a live machine is not displaced"],
     edits: [["csi/staging", "assignment.machine !== machine", "false"]],

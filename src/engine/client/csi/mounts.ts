@@ -79,10 +79,12 @@ export const LINUX_MOUNTS: CsiMounts = {
       );
     });
   },
-  async bind({ source, target, isBlock, isReadOnly }) {
+  async bind({ source, target, isBlock, isReadOnly, flags }) {
     await mkdir(isBlock ? dirname(target) : target, { recursive: true, mode: 0o750 });
     if (isBlock) await writeFile(target, "", { flag: "a", mode: 0o600 });
-    await runTool(["mount", "-o", isReadOnly ? "bind,ro" : "bind", source, target]);
+    // A bind inherits nosuid, nodev and noexec, but making it read-only clears those that are not repeated.
+    const options = isReadOnly ? ["bind", ...flags, "ro"] : ["bind"];
+    await runTool(["mount", "-o", options.join(","), source, target]);
   },
   unmount: async (path) => void (await runTool(["umount", path])),
   async removeTarget(path) {

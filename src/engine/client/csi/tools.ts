@@ -3,11 +3,9 @@
  */
 import { EngineError } from "../../base/errors.ts";
 
-const TOOL_PATH = `${process.env["PATH"]}:/usr/sbin:/sbin`;
-
 /** Returns the path of a tool. Throws VOLUME_DEVICE. */
 export function findTool(tool: string): string {
-  const path = Bun.which(tool, { PATH: TOOL_PATH });
+  const path = Bun.which(tool, { PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` });
   if (path !== null) return path;
   throw new EngineError("VOLUME_DEVICE", `${tool} is not installed`, {
     hint: "the node plugin needs the packages e2fsprogs, kmod, mount and util-linux",
