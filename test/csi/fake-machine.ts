@@ -100,7 +100,14 @@ export class FakeMachine {
           const { fileSystemBytes } = this.writable(this.volumeOf(device));
           if (this.isUnreadable || fileSystemBytes === 0) throw failure("bad superblock");
           this.hasErrors = false;
-          add(path, device, flags.includes("ro"));
+          add(
+            path,
+            device,
+            flags
+              .join()
+              .split(",")
+              .findLast((each) => /^r[ow]$/.test(each)) === "ro",
+          );
         }),
       grow: (device) =>
         step("resize2fs", () => {
@@ -112,7 +119,7 @@ export class FakeMachine {
         await step("create target", () => this.targets.add(target));
         const device = isBlock ? source : (this.mountAt(source)?.device ?? "the root disk");
         if (device === "the root disk") this.harm.push("a pod has got the bare staging folder");
-        await step("bind", () => add(target, device, false));
+        await step("bind", () => add(target, device, this.mountAt(source)?.isReadOnly ?? false));
         if (!isReadOnly) return;
         await step("remount", () => {
           remove(target);

@@ -66,6 +66,13 @@ test("a pod that only reads gets the volume's mount options too", async () => {
   expect(world.machines.m1.boundFlags.get("/pod/db")).toEqual(["nosuid", "noexec"]);
 });
 
+test.each(["ro", "ro,noatime"])("publishing with the option %s can be repeated", async (option) => {
+  const world = new CsiWorld();
+  await world.ok("controller", "CreateVolume", claim("db"));
+  for (const _ of [1, 2]) await world.mount("m1", withOptions(option));
+  expect([world.harm, world.machines.m1.mountAt("/pod/db")?.isReadOnly]).toEqual([[], true]);
+});
+
 const shown = (body: object, nowMs = 0): NodeReply => ({ status: 200, body, nowMs });
 
 test.each([

@@ -114,7 +114,7 @@ export class CsiNode {
     const device = await this.staging.stage(volumeId, staged, use);
     const found = await mounts.at(target);
     if (found !== null) {
-      const isWritable = !isReadOnly && !use.mountFlags.includes("ro");
+      const isWritable = !isReadOnly && (await mounts.at(staged))?.isReadOnly !== true;
       if (found.device !== device || (found.isReadOnly && isWritable))
         throw new CsiError("ALREADY_EXISTS", `${target} has another volume, or is read-only`);
       if (found.isReadOnly || !isReadOnly) return;
