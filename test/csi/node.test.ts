@@ -73,6 +73,18 @@ test.each(["ro", "ro,noatime"])("publishing with the option %s can be repeated",
   expect([world.harm, world.machines.m1.mountAt("/pod/db")?.isReadOnly]).toEqual([[], true]);
 });
 
+test("pods leave a volume side by side, but one pod has one call at a time", async () => {
+  const world = await written();
+  const pods = ["a", "b", "c"].map((pod) => ({ ...DB, path: `/pod/${pod}` }));
+  for (const pod of pods) await world.ok("m1", "NodePublishVolume", pod);
+  const replies = await Promise.all([
+    world.call("m1", "NodePublishVolume", DB),
+    ...[...pods, DB].map((pod) => world.call("m1", "NodeUnpublishVolume", pod)),
+  ]);
+  expect(replies.map(({ code }) => code)).toEqual(["OK", "OK", "OK", "OK", "ABORTED"]);
+  expect(world.machines.m1.mounts.map(({ point }) => point)).toEqual(["/stage/db", "/pod/db"]);
+});
+
 const shown = (body: object, nowMs = 0): NodeReply => ({ status: 200, body, nowMs });
 
 test.each([

@@ -39,9 +39,14 @@ export class CsiNode {
       requirePath(path, "staging path");
       return this.inTurn(volumeId, () => this.staging.unstage(volumeId, path));
     },
-    NodePublishVolume: (request) => this.inTurn(request.volumeId, () => this.publish(request)),
-    NodeUnpublishVolume: ({ volumeId, path }) =>
-      this.inTurn(volumeId, () => this.unpublish(requirePath(path, "target path"))),
+    NodePublishVolume: (request) =>
+      this.inTurn(request.volumeId, () =>
+        this.inTargetTurn(request.path, (target) => this.publish(request, target)),
+      ),
+    NodeUnpublishVolume: ({ volumeId, path }) => {
+      requireField(volumeId, "volume ID");
+      return this.inTargetTurn(path, (target) => this.unpublish(target));
+    },
     NodeGetVolumeStats: (request) => this.statistics(request),
     NodeExpandVolume: (request) => this.turns.take(request.volumeId, () => this.expand(request)),
   };
@@ -96,13 +101,19 @@ export class CsiNode {
     return {};
   }
 
-  private async publish(request: CsiRequests["NodePublishVolume"]): Promise<void> {
+  /** Unpublishing takes only this turn, so that a pod can end while a call for another pod is at work. */
+  private async inTargetTurn(
+    path: string,
+    work: (target: string) => Promise<void>,
+  ): Promise<object> {
+    await this.turns.take(requirePath(path, "target path"), () => work(path));
+    return {};
+  }
+
+  private async publish(request: CsiRequests["NodePublishVolume"], target: string): Promise<void> {
     const { mounts } = this.deps;
     const { volumeId, stagingPath } = request;
-    const [target, use] = [
-      requirePath(request.path, "target path"),
-      volumeUseOf(request.capability),
-    ];
+    const use = volumeUseOf(request.capability);
     const [{ isBlock }, isReadOnly] = [use, request.readonly || use.isReadOnly];
     if (stagingPath === "")
       throw new CsiError("FAILED_PRECONDITION", "the request has no staging path");
