@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { LINUX_MOUNTS, MOUNT_TOOLS } from "../../src/engine/client/csi/mounts.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "cairn-mounts-"));
-const [staged, target] = [join(folder, "stage"), join(folder, "pod")];
+const [device, staged, target] = [join(folder, "disk"), join(folder, "stage"), join(folder, "pod")];
 const ownPath = process.env["PATH"];
 
 function fakeTool(tool: string, status = 0): void {
@@ -34,4 +34,14 @@ test("a read-only bind repeats the volume's options, and none of them makes it w
   const flags = ["nosuid", "noexec", "rw"];
   await LINUX_MOUNTS.bind({ source: staged, target, isBlock: false, isReadOnly: true, flags });
   expect(listGiven("mount", "-o")).toEqual(["bind", "nosuid", "noexec", "rw", "ro"]);
+});
+
+test("a mount that fails after a good check points to the options, if there are any", async () => {
+  const hintOf = (...flags: string[]): Promise<unknown> =>
+    LINUX_MOUNTS.mount(device, staged, flags).catch(({ ownHint }) => ownHint);
+  fakeTool("mount", 32);
+  expect(await hintOf("nfsvers=4.1")).toContain("mountOptions");
+  expect(await hintOf()).toBeNull();
+  fakeTool("e2fsck", 4);
+  expect(await hintOf("noatime")).toBeNull();
 });

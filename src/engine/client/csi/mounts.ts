@@ -63,7 +63,15 @@ export const LINUX_MOUNTS: CsiMounts = {
   async mount(device, path, flags) {
     await runTool(["e2fsck", "-p", device], CORRECTED);
     await mkdir(path, { recursive: true, mode: 0o750 });
-    await runTool(["mount", "-t", "ext4", "-o", ["defaults", ...flags].join(","), device, path]);
+    const options = ["defaults", ...flags].join(",");
+    await runTool(["mount", "-t", "ext4", "-o", options, device, path]).catch((cause: unknown) => {
+      // mount has one message for an unknown option and for a damaged file system.
+      if (flags.length === 0 || !(cause instanceof EngineError)) throw cause;
+      throw new EngineError("VOLUME_DEVICE", cause.message, {
+        cause,
+        hint: "the file system has passed its check, so see whether ext4 takes the mountOptions of the PersistentVolume",
+      });
+    });
   },
   async grow(device) {
     await runTool(["resize2fs", device]).catch((cause: unknown) => {
