@@ -67,6 +67,22 @@ test("a volume gets a valid name, whole blocks, its class's settings and its cla
   expect(world.cluster.volume(volume.volumeId).map.mirrors).toHaveLength(2);
 });
 
+test.each([1e8, 1e9, 5e9, 1e12, 32 * MIB, 1_024 * MIB, 15_625 * MIB])(
+  "the snapshot of a claim of %d bytes fits a claim of the same size",
+  async (requiredBytes) => {
+    const world = new CsiWorld();
+    const range = { requiredBytes };
+    const { volume } = await create(world, claim("db", 0, { range }));
+    const taken = { volumeId: "db", name: "s" };
+    const { snapshot } = await world.ok("controller", "CreateSnapshot", taken);
+    // The provisioner refuses a claim that is smaller than this, without asking the driver.
+    expect(snapshot.sizeBytes).toBe(requiredBytes);
+    const source = { snapshot: { id: snapshot.snapshotId } };
+    const restored = await create(world, claim("old", 0, { range, source }));
+    expect(restored["volume"].capacityBytes).toBe(volume.capacityBytes);
+  },
+);
+
 test("a different request for an existing name is ALREADY_EXISTS", async () => {
   const world = new CsiWorld();
   world.cluster.answer("POST /volumes", { body: { name: "by-hand", sizeBytes: 32 * MIB } });

@@ -10,6 +10,7 @@ import { type FetchNode, requireGivenUp } from "./liveness.ts";
 import type { CsiHandlers, CsiRequests } from "./messages.ts";
 import { growVolume, provisionVolume } from "./provision.ts";
 import {
+  claimedBytesOf,
   classSettingsOf,
   refuseUnknownParameters,
   requireCapabilities,
@@ -71,8 +72,10 @@ async function validate(
 
 async function createSnapshot(cluster: CsiCluster, wanted: SnapshotName): Promise<object> {
   await requireUniqueName(cluster, wanted);
-  const { sizeBytes, takenAt } = await ensureSnapshot(cluster, wanted);
-  const takenMs = Date.parse(takenAt);
+  const taken = await ensureSnapshot(cluster, wanted);
+  // The provisioner restores into no smaller claim, and the source's own size must do.
+  const sizeBytes = claimedBytesOf(taken.sizeBytes);
+  const takenMs = Date.parse(taken.takenAt);
   const creationTime = { seconds: Math.floor(takenMs / 1_000), nanos: (takenMs % 1_000) * 1e6 };
   const snapshotId = `${wanted.name}:${wanted.snapshot}`;
   return {

@@ -8,9 +8,10 @@ import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import { CsiError, toCsiError } from "./errors.ts";
 import type { CapacityRange, TextMap, VolumeCapability } from "./messages.ts";
 
+const [MEGABYTE, MEBIBYTE] = [1_000 ** 2, 1_024 ** 2];
 const DEFAULT_BYTES = 1_024 ** 3;
 /** The smallest volume. It has room for ext4 and its journal. */
-const SIZE_BYTES_MIN = 16 * 1_024 ** 2;
+const SIZE_BYTES_MIN = 16 * MEBIBYTE;
 const [SINGLE_NODE_WRITER, SINGLE_NODE_READER_ONLY] = [1, 2];
 /** The sidecars add parameters with this prefix. */
 const KUBERNETES_PREFIX = "csi.storage.k8s.io/";
@@ -117,6 +118,16 @@ export function sizeInRange(range: CapacityRange | null, contentBytes = 0): numb
     throw new CsiError("OUT_OF_RANGE", toCsiError(error).message);
   }
   return sizeBytes;
+}
+
+/**
+ * The size that a volume's claim has probably asked for. A decimal one such as `1G` was rounded up to
+ * whole blocks. A request for the result gives a volume of `sizeBytes` again.
+ */
+export function claimedBytesOf(sizeBytes: number): number {
+  const excessBytes = sizeBytes % MEGABYTE;
+  const isRounded = excessBytes < BLOCK_BYTES && sizeBytes % MEBIBYTE !== 0;
+  return isRounded ? sizeBytes - excessBytes : sizeBytes;
 }
 
 export const requireCapabilities = (
