@@ -77,7 +77,7 @@ test("env and attach find the published ports, and env leaves out the others", a
   await withToken.refresh();
   expect(withToken.roster.addresses()).toEqual([`http://${outer(ADMIN)}`]);
   expect(withToken.roster.closed()).toEqual([]);
-  const addresses = new NodeAddresses(given, undefined, false);
+  const addresses = new NodeAddresses(given, undefined, { usesToken: false });
   await addresses.refresh();
   expect(addresses.roster.addresses()).toEqual([`nbd://${outer(NBD)}`]);
   expect(addresses.roster.closed().sort()).toEqual(["b", "c"]);

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
-import { open } from "node:fs/promises";
+import { open, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { authorityBundleOf, issueNodeCertificate } from "../../src/engine/node/tls/x509.ts";
 import { authoritySeedOf, validityAt } from "../../src/engine/operations/authority.ts";
@@ -210,6 +210,34 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     expect(await eventually(addedMib, (mib) => mib < 8, 90_000)).toBeLessThan(8);
     await unmount(m1, burst);
     await controller.ok("DeleteVolume", burst);
+  });
+
+  test("a pod's write that waits for a deleted token lands with the next one", async () => {
+    const db = use("pvc-token");
+    await controller.ok("CreateVolume", claim("pvc-token"));
+    await mount(m1, db);
+    const pids = m1.attachPids();
+    await live.ok("token", "delete", "csi", "--yes");
+    await until(() => m1.output.includes("the token is wrong"));
+    const writing = writeFile(join(db.path, "file"), "kept", { flush: true });
+    const made = await live.ok("token", "create", "csi", "--grant", "volume:pvc-*:rw", "--json");
+    writeFileSync(at("csi.token"), JSON.parse(made).token);
+    await writing;
+    expect(m1.attachPids()).toEqual(pids);
+    const validation = { ...db, capabilities: [FILE_SYSTEM] };
+    await eventually(
+      () =>
+        Promise.all([
+          m1.call("NodeStageVolume", db),
+          controller.call("ValidateVolumeCapabilities", validation),
+        ]),
+      (replies) => replies.every(({ code }) => code === "OK"),
+    );
+    await unmount(m1, db);
+    await mount(m1, db);
+    expect(readFileSync(join(db.path, "file"), "utf8")).toBe("kept");
+    await unmount(m1, db);
+    await controller.ok("DeleteVolume", db);
   });
 
   test("a second plugin waits for the first, and fails at once if the cluster refuses it", async () => {

@@ -162,9 +162,9 @@ test("a plugin leaves its devices to the next, which resumes them without the cl
   expect((await world.call("m1", "NodeStageVolume", DB)).code).toBe("UNAVAILABLE");
   world.kill("m1");
   world.faultAt = (step) => (step.includes("/volumes") ? "error before" : null);
-  const next = await world.plugin("m1");
+  await world.plugin("m1");
   await passTime(world);
-  next.node!.restartProcesses();
+  m1.processes.get("db")!.exit(false);
   await passTime(world);
   expect([m1.startCount, m1.processes.size, world.harm]).toEqual([3, 1, []]);
   expect(m1.contentAt("/pod/db").data).toEqual(["precious"]);

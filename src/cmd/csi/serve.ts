@@ -48,19 +48,14 @@ function listen(ctx: ControllerContext, handlers: CsiHandlers): Promise<Disposab
 }
 
 /** Reports that the driver serves, and then follows the token's file until a signal. */
-async function runUntilSignal(
-  ctx: ControllerContext,
-  access: CsiClusterAccess,
-  onNewToken?: () => void,
-): Promise<void> {
+async function runUntilSignal(ctx: ControllerContext, access: CsiClusterAccess): Promise<void> {
   const socket = resolve(ctx.options.socket);
   await ctx.answer(
     { event: "ready", driver: CSI_DRIVER_NAME, socket },
     `${CSI_DRIVER_NAME} is served at ${socket}`,
   );
   while (!ctx.signal.aborted) {
-    const isNew = await access.loadToken().catch((error) => ctx.logLine(error.message));
-    if (isNew === true) onNewToken?.();
+    await access.loadToken().catch((error) => ctx.logLine(error.message));
     await pause(TOKEN_POLL_MS, ctx.signal);
   }
 }
@@ -106,7 +101,7 @@ export async function serveNode(ctx: NodeContext): Promise<void> {
   for (const tool of MOUNT_TOOLS) findTool(tool);
   const [folder, account] = [resolve(options["state-dir"]), options["service-account"]];
   const cluster = await openAccess(ctx);
-  const attach = { cluster: ctx.cluster, logLine };
+  const attach = { cluster: ctx.cluster, tokenFile: options["token-file"], logLine };
   const devices = options["stand-in"]
     ? openStandInDevices(attach, folder)
     : await openNbdDevices(attach);
@@ -131,7 +126,7 @@ export async function serveNode(ctx: NodeContext): Promise<void> {
       stack.use(await serveCsiSocket(path, { handlers, logLine }));
     }
     void node.sweep(ctx.signal);
-    await runUntilSignal(ctx, cluster, () => node.restartProcesses());
+    await runUntilSignal(ctx, cluster);
   }
   // The kubelet's open connections would delay the exit, and with it the next plugin.
   process.exit(0);

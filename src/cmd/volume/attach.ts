@@ -64,6 +64,12 @@ const options = [
     description: "the nodes' plain NBD ports (default: their admin ports, with your token)",
   },
   {
+    name: "token-file",
+    type: "string",
+    value: "FILE",
+    description: "take the token from this file, and follow it when it is replaced",
+  },
+  {
     name: "identity",
     type: "string",
     value: "NAME",
@@ -96,7 +102,7 @@ async function watchNodes(
 ): Promise<KnownNodes> {
   const { nodes } = ctx.options;
   if (nodes !== undefined) return { roster: await rosterFromUrls(nodes, ctx.logLine) };
-  const addresses = new NodeAddresses(ctx.cluster, trust);
+  const addresses = new NodeAddresses(ctx.cluster, trust, { tokenFile: ctx.options["token-file"] });
   await addresses.refresh();
   const { roster } = addresses;
   if (roster.addresses().length === 0) ctx.logLine(`waiting for the cluster: ${addresses.reason}`);
@@ -388,6 +394,8 @@ export const volumeAttach = command({
         "USAGE",
         "volume attach: --identity needs a name, and excludes --units",
       );
+    if (ctx.options["token-file"] !== undefined && (ctx.options.nodes ?? units) !== undefined)
+      throw new EngineError("USAGE", "volume attach: --token-file excludes --nodes and --units");
     if (ctx.options.abandon && (socket ?? units) !== undefined)
       throw new EngineError("USAGE", "volume attach: --abandon excludes --socket and --units");
     if (ctx.options.abandon) return abandon(ctx);

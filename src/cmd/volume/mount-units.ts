@@ -39,7 +39,7 @@ async function clusterWords(
   if (nodes !== undefined) return ["--nodes", formatNodesOption(await rosterFromUrls(nodes))];
   const cluster = await resolveCluster(ctx.cluster, trust);
   if (cluster.isPartial !== true || cluster.login !== undefined) return ["--cluster", cluster.name];
-  const addresses = new NodeAddresses(ctx.cluster, trust, false);
+  const addresses = new NodeAddresses(ctx.cluster, trust, { usesToken: false });
   await addresses.refresh();
   if (addresses.silent.length === 0) return ["--nodes", formatNodesOption(addresses.roster)];
   const names = addresses.silent.join(", ");

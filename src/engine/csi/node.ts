@@ -85,10 +85,6 @@ export class CsiNode {
     }
   }
 
-  restartProcesses(): void {
-    this.staging.supervisor.restartAll();
-  }
-
   /** Leaves every device to the next plugin. Calls end first, since their tools need the devices. */
   async handOver(): Promise<void> {
     const { supervisor } = this.staging;

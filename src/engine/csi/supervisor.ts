@@ -46,8 +46,8 @@ class Attached {
   }
 
   /** Ends the process, and keeps the device. */
-  leave(isFinal: boolean): void {
-    if (isFinal) this.goal = "leave";
+  leave(): void {
+    this.goal = "leave";
     this.signal("leave");
   }
 
@@ -136,14 +136,9 @@ export class AttachSupervisor {
     this.stopping.delete(volume);
   }
 
-  /** Replaces every process, as for a new token. */
-  restartAll(): void {
-    for (const each of this.attached.values()) each.leave(false);
-  }
-
   /** Leaves every device to the next plugin. */
   async handOver(): Promise<void> {
-    for (const each of this.attached.values()) each.leave(true);
+    for (const each of this.attached.values()) each.leave();
     await Promise.all([...this.attached.values()].map(({ over }) => over));
   }
 

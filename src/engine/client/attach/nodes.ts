@@ -15,6 +15,7 @@ import { withAllMembers } from "../discover.ts";
 import { fetchClusterPin, majorityClusterAt } from "../follow.ts";
 import { parseNbdUri } from "../nbd-link.ts";
 import { carriesNbd, findDirectUrl, fingerprintAt } from "../reach.ts";
+import { loadTokenFile } from "../token-file.ts";
 
 const ASK_MS = 2_000;
 const bare = (hostname: string): string => hostname.replace(/^\[|\]$/g, "");
@@ -103,6 +104,13 @@ export function formatNodesOption(roster: Roster): string {
     .join();
 }
 
+type TokenUse = {
+  /** If this is false, only the plain NBD ports are found. */
+  readonly usesToken?: boolean;
+  /** A file whose token replaces CAIRN_TOKEN. It is read at each refresh. */
+  readonly tokenFile?: string | undefined;
+};
+
 export class NodeAddresses {
   readonly roster = new Roster();
   /** Why the cluster cannot be reached yet, for the user: usually the first failed node's error. */
@@ -110,16 +118,21 @@ export class NodeAddresses {
   private readonly cluster: string | undefined;
   private readonly trust: Trust;
   private readonly usesToken: boolean;
+  private readonly tokenFile: string | undefined;
   private given: ClientCluster | null = null;
 
-  /** Without `usesToken`, it finds only the plain NBD ports. */
-  constructor(cluster: string | undefined, trust = new Trust(), usesToken = true) {
+  constructor(
+    cluster: string | undefined,
+    trust = new Trust(),
+    { usesToken = true, tokenFile }: TokenUse = {},
+  ) {
+    this.tokenFile = tokenFile;
     this.usesToken = usesToken;
     this.trust = trust;
     this.cluster = cluster;
   }
 
-  /** The token as the login or the node's files had it at the last refresh. */
+  /** The token as its file, the login or the node's files had it at the last refresh. */
   get token(): string | undefined {
     return this.given?.nodes[0]?.token ?? undefined;
   }
@@ -160,7 +173,9 @@ export class NodeAddresses {
    */
   private async resolve(): Promise<ClientCluster> {
     const before = this.given;
-    const reading = resolveCluster(this.cluster ?? before?.name, this.trust);
+    const reading = loadTokenFile(this.tokenFile).then(() =>
+      resolveCluster(this.cluster ?? before?.name, this.trust),
+    );
     this.given = await (before === null ? reading : reading.catch(() => before));
     if (this.roster.cluster === null) this.roster.pin(await fetchClusterPin(this.given));
     return this.given;

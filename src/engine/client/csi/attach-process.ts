@@ -10,6 +10,8 @@ import { helperEnvironment, selfCommand } from "../../os/self.ts";
 
 export type AttachOptions = {
   readonly cluster: string | undefined;
+  /** The child reads this file itself. With a deleted token it could not flush, and so could not be replaced. */
+  readonly tokenFile: string | undefined;
   logLine(text: string): void;
 };
 
@@ -37,8 +39,12 @@ function childEnvironment(): Record<string, string | undefined> {
   };
 }
 
-export function spawnAttach({ cluster, logLine }: AttachOptions, words: string[]): AttachChild {
+export function spawnAttach(
+  { cluster, tokenFile, logLine }: AttachOptions,
+  words: string[],
+): AttachChild {
   const given = [...words, "--json", ...(cluster === undefined ? [] : ["--cluster", cluster])];
+  if (tokenFile !== undefined) given.push("--token-file", tokenFile);
   const ready = Promise.withResolvers<boolean>();
   let child: Bun.Subprocess<"ignore", "pipe", "pipe"> | null = null;
   async function run(): AttachProcess["exited"] {

@@ -5,11 +5,9 @@ import type { AnswerTo, JsonRoute } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { CsiCluster } from "../../csi/cluster.ts";
 import type { RouteArgs } from "../../operations/admin-calls.ts";
-import { readText } from "../../os/read-whole.ts";
 import { resolveCluster } from "../cluster.ts";
+import { loadTokenFile } from "../token-file.ts";
 import { VolumeClient } from "../volume.ts";
-
-const TOKEN_LIMIT = { of: "a token file", bytesMax: 4_096 };
 
 export type AccessOptions = {
   readonly cluster: string | undefined;
@@ -25,16 +23,9 @@ export class CsiClusterAccess implements CsiCluster {
     this.options = options;
   }
 
-  /** Puts the file's token into CAIRN_TOKEN, where child processes find it too. Returns whether it is new. */
-  async loadToken(): Promise<boolean> {
-    const { tokenFile } = this.options;
-    if (tokenFile === undefined) return false;
-    const token = (await readText(tokenFile, TOKEN_LIMIT)).trim();
-    if (token === "") throw new EngineError("BAD_OPTION", `--token-file ${tokenFile} is empty`);
-    if (token === process.env["CAIRN_TOKEN"]) return false;
-    process.env["CAIRN_TOKEN"] = token;
-    this.client = null;
-    return true;
+  /** Takes the token that its file has now. */
+  async loadToken(): Promise<void> {
+    if (await loadTokenFile(this.options.tokenFile)) this.client = null;
   }
 
   async request<R extends JsonRoute>(route: R, request: RouteArgs<R>): Promise<AnswerTo<R>> {
