@@ -45,3 +45,8 @@ test("a mount that fails after a good check points to the options, if there are 
   fakeTool("e2fsck", 4);
   expect(await hintOf("noatime")).toBeNull();
 });
+
+test("mkfs leaves no inode table for the kernel to fill with zeroes", async () => {
+  await LINUX_MOUNTS.format(device);
+  expect(listGiven("mkfs.ext4", "-E")).toContain("assume_storage_prezeroed=1");
+});

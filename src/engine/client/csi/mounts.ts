@@ -56,8 +56,9 @@ export const LINUX_MOUNTS: CsiMounts = {
   },
   of: async (device) => (await mountTable()).filter((each) => each.device === device),
   async format(device) {
-    // A new volume reads as zeroes, apart from what an interrupted mkfs has written.
-    const extended = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
+    // A new volume reads as zeroes, apart from what an interrupted mkfs has written. Otherwise the
+    // kernel would write zeroes to the inode tables, which are a 64th of the volume, on every mirror.
+    const extended = "nodiscard,assume_storage_prezeroed=1";
     await runTool(["mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-E", extended, device]);
   },
   async mount(device, path, flags) {
