@@ -1,3 +1,4 @@
+/** The Python that the tests of boto3 use. */
 const python = Bun.which("python3");
 
 /** The path of the Python interpreter, if that has boto3. */
