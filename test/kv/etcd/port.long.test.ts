@@ -75,12 +75,11 @@ test("a stream may send several times its window", async () => {
   const create_request = { key: b64("k".repeat(500_000)) };
   const count = Math.ceil((3 * (raw.session?.remoteSettings.initialWindowSize ?? 0)) / 500_000);
   for (let at = 0; at < count; at++) {
-    const created = stream.ask({ create_request });
+    stream.send({ create_request });
     // A node that withholds its window answers other calls, and never this request.
     for (let round = 0; stream.got.length === at && round < 1_000; round++)
       await it.client.call("health");
     expect(stream.got).toHaveLength(at + 1);
-    await created;
   }
 });
 
