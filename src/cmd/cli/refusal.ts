@@ -34,6 +34,20 @@ export class Refusal extends EngineError {
   }
 }
 
-/** A command line as a shell reads it. */
+/** The options whose value may be or hold a secret, each with what a printed line shows instead. */
+const WITHOUT_SECRET: ReadonlyMap<string, (value: string) => string> = new Map([
+  // The token can also come from CAIRN_TOKEN, which a refusal of the printed line says.
+  ["--cluster", (value: string) => value.replaceAll(/(https?:\/\/)[^/]*@/g, "$1")],
+  // This word is too short for a secret, so the line is refused if it is pasted as it is.
+  ["--secret-key", () => "SECRET"],
+]);
+
+function withoutSecret(word: string, at: number, words: CommandWords): string {
+  const [, option, value = word] = /^(--[a-z-]+)=(.*)$/s.exec(word) ?? [];
+  const shown = WITHOUT_SECRET.get(option ?? words[at - 1] ?? "")?.(value) ?? value;
+  return option === undefined ? shown : `${option}=${shown}`;
+}
+
+/** A command line as a shell reads it. It lacks the secrets that were typed, since errors end up in logs and mails. */
 export const commandLineOf = (words: CommandWords): string =>
-  ["cairn", ...words.map(shellQuote)].join(" ");
+  ["cairn", ...words.map(withoutSecret).map(shellQuote)].join(" ");
