@@ -10,7 +10,7 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { OtherStore } from "../../engine/client/other-store.ts";
 import { withRetries } from "../../engine/client/retry.ts";
 import { attempt, type ImportJob } from "../../engine/client/s3-import/job.ts";
-import { recordsIn } from "../../engine/client/s3-import/record.ts";
+import { recordsIn, withoutWrites } from "../../engine/client/s3-import/record.ts";
 import { originsOf } from "../../engine/client/s3-import/source.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
 import { LiveBlock } from "../cli/live-block.ts";
@@ -84,10 +84,11 @@ export const s3Import = command({
     const counts = { change: 0, difference: 0, note: 0 };
     const isDryRun = options["dry-run"];
     const [target, cluster] = [await openS3Client(ctx), await resolveCluster(ctx.cluster, trust)];
+    const records = recordsIn(cluster, timeoutMs);
     const job: ImportJob = {
       ...{ source, target, isMinio, isDryRun, retry },
       ...{ cluster, timeoutMs, adopts: options.adopt, overwrites: options.overwrite },
-      records: recordsIn(cluster, timeoutMs),
+      records: isDryRun ? withoutWrites(records) : records,
       tally: {
         keys: 0,
         found: 0,
@@ -113,6 +114,9 @@ export const s3Import = command({
       else notify(() => progressText(job));
     }, REDRAW_MS);
     try {
+      const [buckets, hasIdentities] = [[...origins.keys()], isMinio && named.length === 0];
+      const { noteEarlierImport } = await import("../../engine/client/s3-import/earlier.ts");
+      await noteEarlierImport(job, buckets, hasIdentities);
       const { BucketImporter } = await import("../../engine/client/s3-import/bucket.ts");
       const imported = new Set<string>();
       for (const [bucket, origin] of origins) {
@@ -122,9 +126,9 @@ export const s3Import = command({
         if (importer.isImported) imported.add(bucket);
       }
       const { importIdentities } = await import("../../engine/client/s3-import/identities.ts");
-      if (isMinio && named.length === 0)
+      if (hasIdentities)
         await attempt(job, store, "the users were not imported", () =>
-          importIdentities(job, source.accessKey, imported),
+          importIdentities(job, source.accessKey, buckets, imported),
         );
     } catch (error) {
       logLine("the import is unfinished: run the same command again to go on");

@@ -111,6 +111,11 @@ export class S3Client {
     return this.access.isCairn === true;
   }
 
+  /** A client of the same address that signs with another key. */
+  withKey(credentials: S3Credentials): S3Client {
+    return new S3Client({ ...this.access, ...credentials, trust: this.trust }, this.idleMs);
+  }
+
   protected moveTo(access: S3Access): void {
     const { host, pathname } = new URL(access.url);
     [this.access, this.host, this.keyed] = [access, host, null];

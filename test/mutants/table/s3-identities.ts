@@ -26,6 +26,21 @@ export const identityMutants: readonly Mutant[] = [
     edits: [["state === wanted || !this.isChanged(subject, state)", "true"]],
   },
   {
+    name: "identity.import-presumes-no-secret",
+    test: ["s3/import/identities", "after a run without a record"],
+    edits: [["...states, ...«secrets»]", "[]"]],
+  },
+  {
+    name: "identity.import-presumes-no-state",
+    test: ["s3/import/identities", "after a run without a record"],
+    edits: [["...«states», ...secrets]", "[]"]],
+  },
+  {
+    name: "identity.import-reopens-unrecorded-bucket",
+    test: ["s3/import/destroying", "a policy that was deleted after a run without"],
+    edits: [["(«isUnknown» ? [] : [ABSENT])", "false"]],
+  },
+  {
     name: "identity.import-opens-own-bucket",
     test: ["s3/import/identities", "no imported key reaches"],
     edits: [["bucket.startsWith(start)", "false"]],

@@ -15,7 +15,7 @@ class Stores {
   readonly clock = { nowMs: Date.UTC(2030, 0) };
   readonly source = new MemoryStore(this.clock);
   readonly target = new MemoryStore(this.clock);
-  readonly records = recordsInMemory();
+  records = recordsInMemory();
 
   /** Returns the differences. */
   async import(adopts = false): Promise<string[]> {
@@ -192,10 +192,10 @@ test("a denied setting is one difference, and neither stops the bucket nor expos
   const policyOf = (...effects: string[]): string =>
     JSON.stringify({ Statement: effects.map((Effect) => ({ Effect, Principal: "*" })) });
   const tagging = "<Tagging><TagSet><Tag><Key>a</Key></Tag></TagSet></Tagging>";
-  const stores = await imported(({ settings }) =>
-    settings.set("tagging", tagging).set("policy", policyOf("Allow", "Deny")),
-  );
+  const stores = await imported();
   const { source, target } = stores;
+  source.settings.set("tagging", tagging).set("policy", policyOf("Allow", "Deny"));
+  expect(await stores.import()).toEqual([]);
   source.denied = new Set(["tagging", "policy", "website"]);
   source.write("new", "new");
   expect(await stores.import()).toEqual([expect.stringContaining("tagging, policy, website")]);
@@ -204,6 +204,19 @@ test("a denied setting is one difference, and neither stops the bucket nor expos
   source.denied = new Set(["publicAccessBlock"]);
   expect(await stores.import()).toHaveLength(2);
   expect(target.settings.get("policy")).toBe(policyOf("Deny"));
+});
+
+test("a policy that was deleted after a run without a record stays deleted", async () => {
+  const policy = JSON.stringify({ Statement: [{ Effect: "Allow", Principal: "*" }] });
+  const stores = await imported();
+  stores.source.settings.set("policy", policy);
+  expect([await stores.import(), stores.target.settings.get("policy")]).toEqual([[], policy]);
+  stores.records = recordsInMemory();
+  stores.target.settings.delete("policy");
+  for (let run = 0; run < 2; run++) {
+    expect(await stores.import()).toEqual([expect.stringMatching(/policy may have.*--overwrite/)]);
+    expect(stores.target.settings.has("policy")).toBe(false);
+  }
 });
 
 test('the version "null" is read beneath a newer one, unless it has changed', async () => {

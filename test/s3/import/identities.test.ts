@@ -241,6 +241,37 @@ test.each<[string, (cluster: Cluster) => unknown]>([
   expect([cluster.run(FROM, Infinity, true).differences, state()]).toEqual([[], open]);
 });
 
+test.each<[string, (cluster: Cluster) => unknown]>([
+  ["a deleted service account", ({ keys }) => delete keys["s"]],
+  ["the deletion of every key", ({ keys }) => delete keys["u"] && delete keys["s"]],
+  ["a replaced secret", ({ keys }) => Object.assign(keys["u"]!, { secret: "fresh" })],
+  ["a user that left its group", ({ keys }) => Object.assign(keys["u"]!, { groups: [] })],
+  ["a detached policy", ({ groups }) => Object.assign(groups["g"]!, { policies: [] })],
+])("after a run without a record, %s lasts, and a new user arrives", (_, close) => {
+  const cluster = new Cluster();
+  const state = () => structuredClone([cluster.keys, cluster.groups, cluster.policies]);
+  expect(cluster.plan(FROM, true).showsEarlierRun).toBe(false);
+  cluster.run(FROM);
+  cluster.record = {};
+  close(cluster);
+  const [closed, earlier] = [state(), cluster.plan(FROM, true)];
+  expect(earlier.showsEarlierRun).toBe(true);
+  cluster.record = earlier.presumedRecord;
+  for (const stepCount of [1, Infinity, Infinity]) {
+    cluster.run(FROM, stepCount);
+    expect(state()).toEqual(closed);
+  }
+  cluster.run({ ...FROM, users: { ...FROM.users, v: { status: "enabled", secretKey: "new" } } });
+  expect(cluster.keys["v"]).toMatchObject({ isDisabled: false, secret: "new" });
+});
+
+test("a policy that Cairn's own users have is no trace of an import", () => {
+  const cluster = new Cluster();
+  const { policies } = cluster;
+  const from = { ...FROM, policies, group_mappings: { g: { policy: "shared" } } };
+  expect(cluster.plan(from, true).showsEarlierRun).toBe(false);
+});
+
 test("a key that was changed in Cairn is still disabled when the source disables or loses it", () => {
   for (const users of [{ u: { status: "disabled", secretKey: "leaked" } }, {}]) {
     const cluster = new Cluster();

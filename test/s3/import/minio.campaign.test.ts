@@ -279,7 +279,8 @@ test.skipIf(lacksTools)(
     await own.createBucket(place);
     await s3("bucket", "quota", "refused", "1K");
     for (const Body of ["withdrawn", "x".repeat(2_000)]) await old.putObject({ ...place, Body });
-    const { status, differences } = await runImport("refused");
+    // A bucket that existed before its first import gets the source's policy only on request.
+    const { status, differences } = await runImport("refused", "--overwrite");
     expect([status, differences]).toEqual([
       8,
       [expect.stringContaining("QuotaExceeded"), expect.stringContaining("policy was not copied")],

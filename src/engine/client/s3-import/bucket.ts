@@ -19,7 +19,7 @@ import type { S3Client } from "../s3.ts";
 import { attempt, CHANGED_IN_CAIRN, type ImportJob } from "./job.ts";
 import { ObjectImporter } from "./objects.ts";
 import type { Origin } from "./origin.ts";
-import { ABSENT, type ImportRecord } from "./record.ts";
+import { ABSENT, earlierRecordName, type ImportRecord } from "./record.ts";
 import {
   ACCESS_SETTINGS,
   adaptSettings,
@@ -47,6 +47,8 @@ export class BucketImporter {
   isImported = false;
   /** What earlier runs have left in the bucket in Cairn, or null if none has recorded that. */
   private record: ImportRecord | null = null;
+  /** Whether no run has recorded the bucket, though it exists in Cairn or may have existed there. */
+  private hasUnknownPast = false;
   /** The settings that were changed in Cairn, and no longer follow the source. */
   private readonly kept = new Set<SettingName>();
   private readonly job: ImportJob;
@@ -75,8 +77,11 @@ export class BucketImporter {
       const names = [...this.denied].join(", ");
       await job.report("difference", bucket, `the source's key may not read its ${names}`);
     }
-    for (const name of this.kept)
-      await job.report("difference", bucket, `its setting ${name} was changed ${CHANGED_IN_CAIRN}`);
+    for (const name of this.kept) {
+      const verb = this.statesLeftOf(name).length === 0 ? "may have been" : "was";
+      const text = `its setting ${name} ${verb} changed ${CHANGED_IN_CAIRN}`;
+      await job.report("difference", bucket, text);
+    }
     await this.saveRecord(false);
     if (!job.isDryRun) await this.prepare();
     const objects = this.objects(source);
@@ -100,7 +105,14 @@ export class BucketImporter {
     for (const note of notes) await job.report("note", path, note);
     const [sourceAcl, targetAcl] = await Promise.all([this.readSource("acl"), readOwn("acl")]);
     if (typeof targetAcl === "string") this.present = await readSettings(readOwn);
+    // A bucket that was deleted starts anew, except for what no run has been allowed to set.
+    const withheld = ACCESS_SETTINGS.filter((name) => record?.[name]?.length === 0);
     if (this.present !== null) this.record = record;
+    else if (withheld.length > 0)
+      this.record = Object.fromEntries(withheld.map((name) => [name, []]));
+    this.hasUnknownPast =
+      record === null &&
+      (this.present !== null || (await job.records.read(earlierRecordName(path))) !== null);
     this.keepDeniedSettings();
     this.keepChangedSettings();
     if (this.present && !job.isDryRun && (await isSameBucket(job.source, job.target, `${path}/`)))
@@ -133,16 +145,23 @@ export class BucketImporter {
 
   /** Leaves what was changed in Cairn. Only an Allow that the source lacks goes, since it would expose the copies. */
   private keepChangedSettings(): void {
-    const { wanted, present, record } = this;
-    if (present === null || this.job.overwrites) return;
+    const { wanted } = this;
+    const present = this.present ?? {};
+    if (this.job.overwrites) return;
     const differing = changedSettings(wanted, present);
     for (const name of ACCESS_SETTINGS.filter((each) => differing.includes(each))) {
-      if ((record?.[name] ?? [ABSENT]).includes(settingStateOf(name, present[name]))) continue;
+      if (this.statesLeftOf(name).includes(settingStateOf(name, present[name]))) continue;
       const kept = name === "policy" ? strictestOf(present.policy, wanted.policy) : present[name];
       if (settingStateOf(name, kept) !== settingStateOf(name, wanted[name])) this.kept.add(name);
       if (kept === undefined) delete wanted[name];
       else wanted[name] = kept;
     }
+  }
+
+  /** The states in which earlier runs are known to have left a setting. A public access block only closes, so it may always come. */
+  private statesLeftOf(name: SettingName): readonly string[] {
+    const isUnknown = this.hasUnknownPast && name !== "publicAccessBlock";
+    return this.record?.[name] ?? (isUnknown ? [] : [ABSENT]);
   }
 
   /** Records the states that the settings have, and before the run also those that they will go through. */
@@ -163,10 +182,10 @@ export class BucketImporter {
           wanted[name] === undefined &&
           name !== "policy");
       record[name] = isOwn
-        ? (this.record?.[name] ?? [ABSENT])
+        ? this.statesLeftOf(name)
         : [...new Set(texts.map((text) => settingStateOf(name, text)))];
     }
-    if (job.isDryRun || Bun.deepEquals(record, this.record)) return;
+    if (Bun.deepEquals(record, this.record)) return;
     await job.records.write(`bucket/${this.bucket}`, record);
     this.record = record;
   }
@@ -197,6 +216,8 @@ export class BucketImporter {
       throw new EngineError("S3_CONFLICT", "the source is empty, and its copies are not removed");
     // The source's policy could expose the objects of others, and its lifecycle rules could delete them.
     const changed = changedSettings(this.wanted, this.present ?? {});
+    if (!this.isImported)
+      changed.push(...[...this.kept].filter((name) => this.statesLeftOf(name).length === 0));
     if (found.foreignKey !== "" && changed.length > 0)
       throw new EngineError(
         "S3_CONFLICT",

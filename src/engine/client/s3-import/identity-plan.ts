@@ -10,6 +10,9 @@ import { checkedPolicy } from "../../s3/identity/directory.ts";
 import { CHANGED_IN_CAIRN, canonical } from "./job.ts";
 import { ABSENT, type ImportRecord, stateDigestOf } from "./record.ts";
 
+/** The entry of a record which says that it began as a `presumedRecord`. */
+const PRESUMED = "presumed";
+
 type ByName<T> = Readonly<Record<string, T>>;
 export type PolicyDocument = { readonly Version?: string; readonly Statement?: unknown };
 
@@ -93,6 +96,8 @@ export class IdentityPlan {
   /** The keys in Cairn that an earlier run made. */
   private readonly imported: Map<string, KeyRights>;
   private readonly secretMarks: Map<string, string | undefined>;
+  /** The policies that a user or a group has in the source. */
+  private readonly used: readonly string[];
   /** The subjects whose rights the steps leave as they are. */
   private readonly unchanged = new Set<string>();
   /** The policies, groups and users that Cairn has as MinIO does, once the steps are done. */
@@ -112,12 +117,12 @@ export class IdentityPlan {
       ),
     );
     this.secretMarks = new Map(present.keys.map((key) => [key.accessKey, key.secretMark]));
-    const used = [from.user_mappings, from.group_mappings].flatMap((mappings) =>
+    this.used = [from.user_mappings, from.group_mappings].flatMap((mappings) =>
       Object.keys(mappings).flatMap((name) => this.policiesOf(mappings, name)),
     );
     // Storing MinIO's own text of a built-in policy would raise the format of a cluster without users.
     for (const [name, document] of Object.entries(from.policies))
-      if (!BUILT_IN_POLICIES.has(name) || used.includes(name)) this.planPolicy(name, document);
+      if (!BUILT_IN_POLICIES.has(name) || this.used.includes(name)) this.planPolicy(name, document);
     for (const [name, group] of Object.entries(from.groups)) this.planGroup(name, group);
     for (const [name, user] of Object.entries(from.users)) this.planUser(name, user);
     for (const [name, account] of Object.entries(from.svcaccts)) this.planAccount(name, account);
@@ -147,9 +152,28 @@ export class IdentityPlan {
       })) {
         const mark = marks.get(name);
         if (isDone(subject) && entry?.secret !== undefined && mark !== undefined)
-          record[`secret ${name}`] = [mark];
+          record[secretSubjectOf(name)] = [mark];
       }
     return record;
+  }
+
+  /** The record of a run that has left everything as the source has it now, with secrets that are unknown. */
+  get presumedRecord(): ImportRecord {
+    const states = [...this.states].map(([subject, all]) => [subject, all.slice(-1)]);
+    const secrets = [...this.imported.keys()].map((name) => [secretSubjectOf(name), []]);
+    return Object.fromEntries([[PRESUMED, []], ...states, ...secrets]);
+  }
+
+  /** Whether Cairn has a key that an import made, or a policy that the source uses and nobody here has. */
+  get showsEarlierRun(): boolean {
+    const { groups, policies } = this.present;
+    const isLeftOver = (policy: (typeof policies)[number]): boolean =>
+      !policy.isBuiltIn &&
+      this.used.includes(policy.name) &&
+      this.unchanged.has(`policy ${policy.name}`) &&
+      policy.users.length === 0 &&
+      !groups.some(({ name, members }) => policy.groups.includes(name) && members.length > 0);
+    return this.imported.size > 0 || policies.some(isLeftOver);
   }
 
   /** The steps in their order. They begin by disabling each key that will change, or that MinIO has lost. */
@@ -184,7 +208,9 @@ export class IdentityPlan {
   /** Returns true if a subject stays, because it was changed in Cairn and differs from the source. */
   private keeps(subject: string, state: string, wanted: string): boolean {
     if (state === wanted || !this.isChanged(subject, state)) return false;
-    this.refuse(subject, `it was ${state === ABSENT ? "deleted" : "changed"} ${CHANGED_IN_CAIRN}`);
+    const verb = Object.hasOwn(this.present.record, PRESUMED) ? "may have been" : "was";
+    const change = state === ABSENT ? "deleted" : "changed";
+    this.refuse(subject, `it ${verb} ${change} ${CHANGED_IN_CAIRN}`);
     this.kept.add(subject);
     if (state !== ABSENT) for (const set of [this.carried, this.unchanged]) set.add(subject);
     return true;
@@ -358,7 +384,8 @@ export class IdentityPlan {
       this.unchanged.add(step.subject);
     const text = `${old ? "update" : "create"} it${wanted.isDisabled ? ", disabled" : ""}`;
     const changes = old && this.hasOwnSecret(name) ? withoutSecrets(step.changes) : step.changes;
-    if (changes !== step.changes)
+    // `withKnownSecrets` reports a secret of which the record knows nothing.
+    if (changes !== step.changes && this.present.record[secretSubjectOf(name)]?.length !== 0)
       this.notes.push({ subject, text: `its secret was replaced ${CHANGED_IN_CAIRN}` });
     this.changes.push({ ...step, changes, text: isSame ? null : text });
     return true;
@@ -366,12 +393,14 @@ export class IdentityPlan {
 
   private hasOwnSecret(name: string): boolean {
     const mark = this.secretMarks.get(name);
-    return mark !== undefined && this.isChanged(`secret ${name}`, mark, false);
+    return mark !== undefined && this.isChanged(secretSubjectOf(name), mark, false);
   }
 }
 
-const subjectOf = (name: string, { parent }: Pick<KeyRights, "parent">): string =>
+export const subjectOf = (name: string, { parent }: Pick<KeyRights, "parent">): string =>
   `${parent === null ? "user" : "service account"} ${name}`;
+
+export const secretSubjectOf = (name: string): string => `secret ${name}`;
 
 const withoutSecrets = (changes: Declaration): Declaration =>
   Object.fromEntries(

@@ -10,13 +10,19 @@ import { encodeKey, requestKv } from "../kv.ts";
 
 const KEY_PREFIX = "cairn/import/";
 
-/** For each subject, the digests of the states in which an import may have left it. A killed run leaves several. */
+/**
+ * For each subject, the digests of the states in which an import may have left it. A killed run leaves
+ * several, and a run that kept no record none.
+ */
 export type ImportRecord = Readonly<Record<string, readonly string[]>>;
 export type ImportRecords = {
   /** Returns null if there is no such record. */
   read(name: string): Promise<ImportRecord | null>;
   write(name: string, record: ImportRecord): Promise<void>;
 };
+
+/** The name of an empty record which says that an import without a record may have brought this bucket. */
+export const earlierRecordName = (bucket: string): string => `earlier/${bucket}`;
 
 /** The digest of something that does not exist. */
 export const ABSENT = "";
@@ -26,6 +32,15 @@ export const stateDigestOf = (meaning: string | null): string =>
 
 const isRecord = (value: object | null): value is ImportRecord =>
   value !== null && Object.values(value).every(Array.isArray);
+
+/** The records as a dry run sees them: what it writes stays in memory. */
+export function withoutWrites(stored: ImportRecords): ImportRecords {
+  const written = new Map<string, ImportRecord>();
+  return {
+    read: async (name) => written.get(name) ?? stored.read(name),
+    write: async (name, record) => void written.set(name, record),
+  };
+}
 
 export function recordsIn(cluster: ClientCluster, timeoutMs: number): ImportRecords {
   const pathOf = (name: string): string => encodeKey(utf8(KEY_PREFIX + name));
