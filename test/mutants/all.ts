@@ -12,6 +12,7 @@ import { secretMutants } from "./table/cluster-secret.ts";
 import { consoleMutants } from "./table/console.ts";
 import { copierMutants } from "./table/copier.ts";
 import { csiMutants } from "./table/csi.ts";
+import { cutOffMutants } from "./table/cut-off.ts";
 import { diskMutants } from "./table/disks.ts";
 import { drainMutants } from "./table/drain.ts";
 import { entryCopyMutants } from "./table/entry-copies.ts";
@@ -86,6 +87,7 @@ export const mutants: readonly Mutant[] = [
   ...captureMutants,
   ...guardMutants,
   ...healthMutants,
+  ...cutOffMutants,
   ...drainMutants,
   ...unusedLogMutants,
   ...rehearseMutants,

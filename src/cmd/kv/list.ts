@@ -42,7 +42,7 @@ export const listingOptions = [
   {
     name: "local",
     type: "flag",
-    description: "read the local state of the first node that answers, which may be stale",
+    description: "read the local state of one node, which may be stale",
   },
 ] as const;
 

@@ -10,7 +10,7 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { ETCD_ERRORS } from "../../engine/client/etcd.ts";
 import { escapeCell } from "../../engine/client/kv.ts";
 import type { RouteArgs } from "../../engine/operations/admin-calls.ts";
-import { retryCodesFor } from "../../engine/operations/round-robin.ts";
+import { retryRulesFor } from "../../engine/operations/round-robin.ts";
 import { random } from "../../engine/os/random.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -22,7 +22,7 @@ const ask = async <R extends JsonRoute>(
 ): Promise<AnswerTo<R>> =>
   tryEachNode(await resolveCluster(cluster), {
     timeoutMs,
-    tryNext: retryCodesFor(route),
+    ...retryRulesFor(route),
     ifOlder: "UNAVAILABLE",
     ask: (node, leftMs) => callAdminPort(node, route, leftMs, request),
   });

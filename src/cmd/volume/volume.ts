@@ -31,6 +31,7 @@ import { volumeDiff, volumeVerify } from "./verify.ts";
 import { claimText, sizeOrDash, volumeListText, volumeStatusText } from "./view.ts";
 
 const FOLLOW_MS = 200;
+const OUTDATED_TEXT = "the node that answered has no Paxos quorum, so this may be out of date";
 
 type Txn = ReceivedJson<typeof transactionSchema>;
 
@@ -99,7 +100,9 @@ const list = command({
   errors: ["UNAVAILABLE"],
   examples: ["cairn volume list"],
   async run(ctx) {
-    const volumes = await (await openVolumeClient(ctx)).list();
+    const client = await openVolumeClient(ctx);
+    const { volumes, mayBeOutdated } = await client.request("GET /volumes", {});
+    if (mayBeOutdated === true) ctx.logLine(OUTDATED_TEXT);
     const names = volumes.map(({ name }) => name).join("\n");
     await ctx.answer(volumes.map(summaryOf), ctx.options.quiet ? names : volumeListText(volumes));
   },
@@ -118,6 +121,7 @@ const status = command({
   examples: ["cairn volume status vol0", "cairn volume status vol0 --json"],
   async run(ctx) {
     const found = await (await openVolumeClient(ctx)).status(ctx.args.name);
+    if (found.mayBeOutdated === true) ctx.logLine(OUTDATED_TEXT);
     await ctx.answer(found, volumeStatusText(found));
     if (found.state === "suspended") ctx.exitWith(6);
   },

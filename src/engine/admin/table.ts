@@ -52,6 +52,8 @@ export type RouteSpec = {
   readonly query?: readonly string[];
   /** Whether a write evaluates If-Match and If-None-Match. */
   readonly isConditional?: true;
+  /** Whether a write may be sent again after an unknown outcome. A late copy must do no harm either. */
+  readonly isRepeatable?: true;
   /** The allowed fields of a POST body. If this is absent, the handler reads the body itself. */
   readonly body?: { readonly [field: string]: Shape };
   readonly bodyLimit?: { readonly bytesMax: number; readonly tooLarge: ErrorCode };
@@ -67,6 +69,7 @@ const KIB = 1_024;
 const MIB = 1_024 * KIB;
 const REPORT = { who: "reader", hasHead: true } as const;
 const KEYS = { who: "application", query: ["consistency"], isConditional: true } as const;
+const VOLUME_READ = { who: "reader", query: ["consistency"] } as const;
 const S3_POST = { bodyLimit: { bytesMax: 256 * KIB, tooLarge: "USAGE" } } as const;
 const bodyUpTo = (bytesMax: number): NonNullable<RouteSpec["bodyLimit"]> => ({
   bytesMax,
@@ -128,7 +131,11 @@ export const ROUTES = {
   },
   "POST /authority/rotate": { body: { finish: someFlag }, answer: authority },
 
-  "GET /health": { who: "anyone", hasHead: true, answer: {} },
+  "GET /health": {
+    who: "anyone",
+    hasHead: true,
+    answer: { missing: optional(list({ step: text })) },
+  },
   "GET /livez": { who: "anyone", hasHead: true, answer: {} },
   "GET /readyz": { who: "anyone", hasHead: true, answer: {} },
   "GET /status": { who: "submitter", hasHead: true, answer: nodeStatus },
@@ -265,7 +272,10 @@ export const ROUTES = {
     answer: { epoch: uint, size: uint },
   },
 
-  "GET /volumes": { who: "reader", answer: { volumes: list(volumeSchema) } },
+  "GET /volumes": {
+    ...VOLUME_READ,
+    answer: { volumes: list(volumeSchema), mayBeOutdated: someFlag },
+  },
   "POST /volumes": {
     body: {
       ...newVolume,
@@ -277,10 +287,14 @@ export const ROUTES = {
     // With `ifUnused` or `restore`, the answer is empty if nothing was created. Otherwise it is the status.
     answer: {},
   },
-  "GET /volumes/:name": { who: "reader", answer: volumeSchema },
+  "GET /volumes/:name": { ...VOLUME_READ, answer: { ...volumeSchema, mayBeOutdated: someFlag } },
   "DELETE /volumes/:name": { query: ["snapshots", "expected"], answer: { retired: texts } },
   "GET /volumes/:name/txns": { answer: { txns: list(transactionSchema) } },
-  "POST /volumes/:name/resync": { body: { mirror: someText }, answer: volumeSchema },
+  "POST /volumes/:name/resync": {
+    isRepeatable: true,
+    body: { mirror: someText },
+    answer: volumeSchema,
+  },
   "POST /volumes/:name/set": {
     body: {
       answer: someText,
@@ -295,10 +309,15 @@ export const ROUTES = {
     answer: volumeSchema,
   },
   "POST /volumes/:name/assign": {
+    isRepeatable: true,
     body: { expected: orNull(text), attachment: orNull(text), machine: orNull(text) },
     answer: { ...volumeSchema, isCommitted: flag },
   },
-  "POST /volumes/:name/formatted": { body: { attachment: text }, answer: volumeSchema },
+  "POST /volumes/:name/formatted": {
+    isRepeatable: true,
+    body: { attachment: text },
+    answer: volumeSchema,
+  },
   "POST /volumes/:name/detach": { body: { host: text }, answer: volumeSchema },
   "POST /volumes/:name/add-mirror": { body: { node: someText }, answer: volumeSchema },
   "POST /volumes/:name/remove-mirror": {
@@ -310,7 +329,11 @@ export const ROUTES = {
     answer: comparisonSchema,
   },
   "POST /volumes/:name/recover": { body: { acceptLoss: someFlag }, answer: volumeSchema },
-  "POST /volumes/:name/resize": { body: { sizeBytes: someInteger }, answer: volumeSchema },
+  "POST /volumes/:name/resize": {
+    isRepeatable: true,
+    body: { sizeBytes: someInteger },
+    answer: volumeSchema,
+  },
   "PUT /volumes/:name/data": { query: ["offset", "restore"] },
   "POST /volumes/:name/finish-restore": { body: { restore: text }, answer: {} },
   "GET /volumes/:name/snapshots": {
@@ -318,6 +341,7 @@ export const ROUTES = {
     answer: { snapshots: list(snapshotSchema), isFreeing: flag },
   },
   "POST /volumes/:name/flatten": {
+    isRepeatable: true,
     body: {},
     answer: { isFlat: flag, doneBytes: uint, sizeBytes: uint },
   },

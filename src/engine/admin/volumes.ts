@@ -36,9 +36,9 @@ import {
   recoverVolume,
   volumeStatus,
 } from "../volume/operator/operator.ts";
-import { commandOwner } from "../volume/operator/owner-calls.ts";
+import { commandOwner, confirmMaps } from "../volume/operator/owner-calls.ts";
 import { finishRestore, isUnfinished, requireRestored } from "../volume/operator/restoring.ts";
-import type { TxnStatus, VolumeStatus } from "../volume/status.ts";
+import { storedStatus, type TxnStatus, type VolumeStatus } from "../volume/status.ts";
 import type { AdminCall, AdminHandlers, RouteResult, RoutesBelow } from "./admin.ts";
 import { type BodyOf, ROUTES } from "./table.ts";
 import { mustHaveVolumeGrants } from "./volume-access.ts";
@@ -85,7 +85,7 @@ export function volumeHandlers(
       const result = await answer({ route, target, name, snapshot, body, data, timeoutMs });
       if (route !== "GET /volumes") return result;
       const { volumes } = result as { volumes: VolumeStatus[] };
-      return { volumes: volumes.filter((each) => mayUseVolume(caller, each.name)) };
+      return { ...result, volumes: volumes.filter((each) => mayUseVolume(caller, each.name)) };
     };
   const handlers = routes.map((route) => [route, handlerOf(route as VolumeRoute)]);
   return Object.fromEntries(handlers) as AdminHandlers<VolumeRoute>;
@@ -102,17 +102,41 @@ type LaneHandlers = {
   ) => Task<RouteResult<R>>;
 };
 
-/** Sets `isUnfinished` in the status of a partly restored volume. The volume's owner does not track restores. */
-function* addRestore(node: VolumeNode, status: VolumeStatus): Task<VolumeStatus> {
+/**
+ * Adds to a status what the store knows better than the volume's owner. That does not track restores, and
+ * if it is cut off, it may not have learnt that its last change was committed.
+ */
+function* addStored(node: VolumeNode, status: VolumeStatus): Task<VolumeStatus> {
   const map = node.maps().find(({ name }) => name === status.name);
-  return map && (yield* isUnfinished(node, map)) ? { ...status, isUnfinished: true } : status;
+  if (map === undefined) return status;
+  const stored = { ...status, ...storedStatus(map) };
+  return (yield* isUnfinished(node, map)) ? { ...stored, isUnfinished: true } : stored;
 }
 
-/** Handles `GET /volumes`. */
-export function* serveVolumeList(node: VolumeNode): Task<{ volumes: VolumeStatus[] }> {
-  const statuses = (yield* listVolumes(node)).map((status) => spawn(addRestore(node, status)));
+type ReadCall = Named & Pick<AdminCall<"GET /volumes">, "query">;
+type MaybeOutdated<T> = T & { readonly mayBeOutdated: true | undefined };
+
+/** Runs a read that needs a quorum only if the query asks for one. Without one, the answer says so. */
+function* readAsAsked<T>(node: VolumeNode, call: ReadCall, read: Task<T>): Task<MaybeOutdated<T>> {
+  const consistency = call.query.get("consistency");
+  if (consistency !== null && consistency !== "linearizable")
+    throw new EngineError(
+      "USAGE",
+      `consistency=${JSON.stringify(consistency)}: expected linearizable`,
+    );
+  if (consistency !== null) yield* confirmMaps(node, volumeTimeoutMs(call));
+  const answer = yield* read;
+  return { ...answer, mayBeOutdated: consistency !== null || node.isCurrent ? undefined : true };
+}
+
+function* allStatuses(node: VolumeNode): Task<{ volumes: VolumeStatus[] }> {
+  const statuses = (yield* listVolumes(node)).map((status) => spawn(addStored(node, status)));
   yield* whenAll(statuses);
   return { volumes: statuses.map((each) => each.result()) };
+}
+
+function* oneStatus(node: VolumeNode, call: Named): Task<VolumeStatus> {
+  return yield* addStored(node, yield* volumeStatus(node, call.name, volumeTimeoutMs(call)));
 }
 
 export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(0)): LaneHandlers {
@@ -131,7 +155,7 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       ({ node, name, timeoutMs }) => commandOwner(node, name, command, timeoutMs) as Task<T>,
     );
   return {
-    "GET /volumes": () => serveVolumeList(node),
+    "GET /volumes": (call) => readAsAsked(node, call, allStatuses(node)),
     *"POST /volumes"(call) {
       const { sizeBytes = 0, ifUnused = false, isNew, restore } = call.body;
       const draft = { ...draftOf(call.body), sizeBytes, ifUnused, isNew, restore };
@@ -139,9 +163,7 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
         (yield* run(call, ({ node, timeoutMs }) => createVolume(node, draft, timeoutMs))) ?? {}
       );
     },
-    *"GET /volumes/:name"(call) {
-      return yield* addRestore(node, yield* volumeStatus(node, call.name, volumeTimeoutMs(call)));
-    },
+    "GET /volumes/:name": (call) => readAsAsked(node, call, oneStatus(node, call)),
     "DELETE /volumes/:name": (call) =>
       run(call, ({ node, name, timeoutMs }) =>
         deleteVolume(

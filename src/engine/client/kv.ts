@@ -113,6 +113,7 @@ export const requestKv = (
   tryEachNode(cluster, {
     timeoutMs,
     tryNext: NO_EFFECT_CODES,
+    ...(request.method === "GET" && { ifCutOff: "PAXOS_NO_QUORUM" }),
     ask: (node, leftMs) => askOne(node, request, leftMs),
   });
 

@@ -16,8 +16,11 @@ import type { ClientCluster } from "./cluster.ts";
 export class VolumeClient {
   readonly cluster: ClientCluster;
   readonly deps: Omit<CommandDeps, "terminal">;
+  /** Whether a read fails instead of coming from a node's own replica, which may be outdated. */
+  private readonly needsQuorum: boolean;
 
-  constructor(cluster: ClientCluster, timeoutMs: number) {
+  constructor(cluster: ClientCluster, timeoutMs: number, { needsQuorum = false } = {}) {
+    this.needsQuorum = needsQuorum;
     this.cluster = cluster;
     this.deps = { ...REAL_ADMIN_DEPS, cluster, timeoutMs };
   }
@@ -26,7 +29,7 @@ export class VolumeClient {
     return (await this.request("GET /volumes", {})).volumes;
   }
 
-  status(name: string): Promise<VolumeAnswer> {
+  status(name: string): Promise<AnswerTo<"GET /volumes/:name">> {
     return this.request("GET /volumes/:name", { name });
   }
 
@@ -35,6 +38,6 @@ export class VolumeClient {
     const { name } = request as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
-    return await toPromise(callVolumeRoute(this.deps, route, request));
+    return await toPromise(callVolumeRoute(this.deps, route, request, this.needsQuorum));
   }
 }

@@ -7,7 +7,10 @@ import type { RouteArgs } from "../operations/admin-calls.ts";
 import { unlessRefused } from "./errors.ts";
 
 export type CsiCluster = {
-  /** Throws NOT_FOUND only if the cluster says so, or the name can be no volume's. */
+  /**
+   * A read has every change that was committed before it began. Throws NOT_FOUND only if a quorum says
+   * so, or the name can be no volume's.
+   */
   request<R extends JsonRoute>(route: R, request: RouteArgs<R>): Promise<AnswerTo<R>>;
 };
 

@@ -7,9 +7,10 @@ import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
-import type { OptionalRouteArgs, RouteArgs } from "./admin-calls.ts";
+import { type AdminNode, isWrite, type OptionalRouteArgs, type RouteArgs } from "./admin-calls.ts";
 import type { CommandDeps } from "./deps.ts";
-import { callAnyNode } from "./round-robin.ts";
+import { probeStanding, retryRulesFor, tryRoundRobin } from "./round-robin.ts";
+import { attempt } from "./tasks.ts";
 import type { NoPromptDeps } from "./waiting.ts";
 
 const POLL_MS = 100;
@@ -22,13 +23,38 @@ const isWhole = ({ state, isAttached, reason }: Mirror): boolean =>
 export const isMirrorFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
   mirrors.some(({ id, state }) => id === node && state === "clean");
 
-/** Sends a volume request to any node, skipping those whose release lacks it. */
-export const callVolumeRoute = <R extends JsonRoute>(
+/**
+ * Sends a volume request to any node, skipping those whose release lacks it. With `needsQuorum`, a read
+ * has every change that was committed before the call, or it fails.
+ */
+export function callVolumeRoute<R extends JsonRoute>(
   deps: Omit<CommandDeps, "terminal">,
   route: R,
   request: RouteArgs<R>,
-): Task<AnswerTo<R>> =>
-  callAnyNode({ ...deps, ifOlder: "UNAVAILABLE" }, route, ...([request] as OptionalRouteArgs<R>));
+  needsQuorum = false,
+): Task<AnswerTo<R>> {
+  const isStrict = needsQuorum && !isWrite(route);
+  const query = { ...request.query, consistency: "linearizable" };
+  const sent = [isStrict ? { ...request, query } : request] as OptionalRouteArgs<R>;
+  function* ask(node: AdminNode, leftMs: number): Task<AnswerTo<R>> {
+    const outcome = yield* attempt(deps.admin(node, route, leftMs, ...sent) as Task<AnswerTo<R>>);
+    // A node of 0.9.0 ignores `consistency`, and looks for a snapshot only in its own replica.
+    const isInDoubt =
+      outcome instanceof EngineError
+        ? outcome.code === "NOT_FOUND" && route.includes(":snapshot")
+        : isStrict;
+    if (isInDoubt && (yield* probeStanding(deps, node)) !== "quorum")
+      throw new EngineError(
+        "PAXOS_NO_QUORUM",
+        `${node.id} cannot confirm its answer with a quorum`,
+      );
+    if (outcome instanceof EngineError) throw outcome;
+    return outcome;
+  }
+  const { cluster, timeoutMs } = deps;
+  const rules = { ...retryRulesFor(route), ifOlder: "UNAVAILABLE" } as const;
+  return tryRoundRobin(deps, cluster, { ...rules, timeoutMs, ask });
+}
 
 /** Waits for a mirror's resync. Throws TIMEOUT after `timeoutMs` without progress. */
 export function* untilResynced(

@@ -18,6 +18,8 @@ const SYNC_PERCENT: Readonly<Record<SyncStatus["phase"], number>> = {
   joined: 100,
 };
 const QUORUM_PERCENT = 75;
+/** The steps of this file. A node that reports one does not keep up with a quorum. */
+export const REPLICA_STEPS: readonly string[] = ["space", "sync", "replace", "quorum", "disk"];
 
 /** The next step towards readiness; none if the replica is serving. */
 export function pendingStepsOf(

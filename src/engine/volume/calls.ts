@@ -38,14 +38,18 @@ export class VolumeCalls extends OpenCalls<VolumeReply> {
     );
   }
 
-  /** Sends a request, and calls `done` with its reply or failure. Calls to attached mirrors are grouped by volume. */
+  /**
+   * Sends a request, and calls `done` with its reply or failure. Commands and calls to attached mirrors are
+   * grouped by volume.
+   */
   request(
     to: NodeId,
     body: VolumeRpc,
     timeoutMs: number,
     done: (reply: VolumeReply) => void,
   ): void {
-    const volume = "link" in body && body.link !== 0 ? body.volume : null;
+    const isGrouped = body.kind === "volume.command" || ("link" in body && body.link !== 0);
+    const volume = isGrouped ? body.volume : null;
     const call = this.add(to, done, this.host.monotonicMs() + timeoutMs, volume);
     this.host.send(to, { ...body, call });
   }

@@ -146,6 +146,7 @@ export class VolumeNode {
 
   learn(id: number, map: VolumeMap | null): void {
     const watch = this.watches.get(id);
+    const formerOwner = watch?.map.owner;
     if (map === null) {
       watch?.close();
       this.watches.delete(id);
@@ -165,6 +166,9 @@ export class VolumeNode {
       owner !== undefined &&
       (newest.epoch > owner.epoch || (!wasActivated(newest) && newest.version > owner.map.version));
     if (map === null || isOutdated(map)) this.closeOwner(id);
+    // An owner that is cut off never answers, so a command would wait out its whole timeout.
+    if (formerOwner !== undefined && formerOwner !== watch?.map.owner)
+      this.calls.abandon(formerOwner as NodeId, "the volume has a new owner", id);
     this.planTick();
   }
 
@@ -326,7 +330,7 @@ export class VolumeNode {
     });
   }
 
-  private takeMaps({ maps, deleted, readVersion }: AnswerOf<"volume.maps">): void {
+  takeMaps({ maps, deleted, readVersion }: AnswerOf<"volume.maps">): void {
     if (readVersion < this.listedVersion) return;
     this.listedVersion = readVersion;
     for (const [id, { map }] of [...this.watches])

@@ -81,6 +81,18 @@ export type TxnStatus = {
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
+/** The part of a status from which a program decides whether it may take or delete the volume. */
+export function storedStatus(
+  map: VolumeMap,
+): ClaimStatus & Pick<VolumeStatus, "snapshotCount" | "origin"> {
+  const { snapshots, origin } = treeOf(map);
+  return {
+    snapshotCount: snapshots.filter((each) => !isBackupSnapshot(each)).length,
+    origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
+    ...claimStatus(map),
+  };
+}
+
 /** Builds a status from the map alone. With a `reason`, the volume is suspended. */
 export function mapStatus(
   map: VolumeMap,
@@ -88,7 +100,6 @@ export function mapStatus(
   reason: string | null,
 ): VolumeStatus {
   const { name, sizeBytes, epoch, owner, writeQuorum, answer } = map;
-  const { snapshots, origin } = treeOf(map);
   return {
     name,
     sizeBytes,
@@ -101,9 +112,7 @@ export function mapStatus(
     missingMirrors: 0,
     answer,
     exclusive: map.exclusive === undefined ? null : exclusiveStatus(map.exclusive),
-    snapshotCount: snapshots.filter((each) => !isBackupSnapshot(each)).length,
-    origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
-    ...claimStatus(map),
+    ...storedStatus(map),
     isUnfinished: undefined,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },

@@ -41,7 +41,7 @@ export class CsiClusterAccess implements CsiCluster {
   private async connect(): Promise<VolumeClient> {
     const { cluster, timeoutMs } = this.options;
     try {
-      return new VolumeClient(await resolveCluster(cluster), timeoutMs);
+      return new VolumeClient(await resolveCluster(cluster), timeoutMs, { needsQuorum: true });
     } catch (cause) {
       if (!(cause instanceof EngineError) || cause.row.retryable) throw cause;
       // A cluster that is not found says nothing about its volumes.

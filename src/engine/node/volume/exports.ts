@@ -126,7 +126,7 @@ export class NbdExports {
     if (refusal !== null) return refusal;
     if (snapshot !== undefined)
       return mirror === null
-        ? snapshotExport(map, snapshot)
+        ? snapshotExport(map, snapshot, isCurrent)
         : unknown("a snapshot cannot be read from one mirror alone");
     const isKnown = mirror === null || map.mirrors.some(({ node }) => node === mirror);
     return isKnown
@@ -272,10 +272,16 @@ function exportOf(map: VolumeMap, mirror: NodeId | null): VolumeExport {
   };
 }
 
-function snapshotExport(map: VolumeMap, name: string): VolumeExport | ExportRefusal {
+function snapshotExport(
+  map: VolumeMap,
+  name: string,
+  isCurrent: boolean,
+): VolumeExport | ExportRefusal {
   const found = readySnapshots(map).find((each) => each.name === name);
   if (found === undefined)
-    return unknown(`no such snapshot; \`cairn volume snapshot list ${map.name}\` shows them`);
+    return isCurrent
+      ? unknown(`no such snapshot; \`cairn volume snapshot list ${map.name}\` shows them`)
+      : notNow("this node does not know the snapshot, and has no Paxos quorum to ask");
   return {
     ...exportOf(map, null),
     name: `${map.name}:${name}`,

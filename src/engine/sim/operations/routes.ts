@@ -4,8 +4,9 @@
 
 import type { machineSchema } from "../../admin/answers.ts";
 import { membersJson } from "../../admin/operate.ts";
-import { serveVolumeList } from "../../admin/volumes.ts";
+import { volumeTasks } from "../../admin/volumes.ts";
 import type { SentJson } from "../../base/shape.ts";
+import type { Task } from "../../host/task.ts";
 import { listUnfinished, unreachableMembers } from "../../operations/report.ts";
 import { nonVotersOf } from "../../paxos/cluster/cluster-map.ts";
 import { adminNodeOf, type SimAdminHandlers } from "./admin-transport.ts";
@@ -72,7 +73,8 @@ export const NODE_ROUTES: SimAdminHandlers<RunningNode> = {
       unreached: yield* node.inS3(({ deps }) => unreachableMembers(deps, node.configured())),
     };
   },
-  "GET /volumes": (node) => node.inVolumes(serveVolumeList),
+  "GET /volumes": (node, call) =>
+    node.inVolumes((lane) => volumeTasks(lane)["GET /volumes"](call) as Task<never>),
   "GET /unfinished": (node, { timeoutMs }) => listUnfinished(node, timeoutMs),
   "POST /drain/wait": ({ stopNotice }, { body }) => stopNotice.repeat(body),
   "POST /drain/let-go": ({ stopNotice }) => stopNotice.letGo(),

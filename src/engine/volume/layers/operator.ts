@@ -86,8 +86,9 @@ export function* findSnapshot({
   node,
   name,
   snapshot,
+  timeoutMs,
 }: SnapshotRequest): Task<[VolumeMap, Snapshot]> {
-  const map = yield* findMap(node, name);
+  const map = yield* findMap(node, name, timeoutMs);
   const isNamed = (each: Snapshot): boolean => each.name === snapshot;
   let found = readySnapshots(map).find(isNamed);
   if (found === undefined && isBackupSnapshot({ name: snapshot })) {
@@ -112,10 +113,16 @@ export function* takeSnapshot(options: SnapshotRequest): Task<SnapshotStatus> {
       "BAD_OPTION",
       `invalid snapshot name ${JSON.stringify(snapshot)}: use up to 64 lower-case letters, digits, ".", "_" and "-", starting with a letter or digit`,
     );
-  yield* findMap(node, name);
+  yield* findMap(node, name, timeoutMs);
   const command = { kind: "snapshot", id: node.host.random(), name: snapshot } as const;
   yield* commandOwner(node, name, command, timeoutMs);
-  return statusOf(node, ...(yield* findSnapshot(options)));
+  try {
+    return statusOf(node, ...(yield* findSnapshot(options)));
+  } catch (cause) {
+    if (!(cause instanceof EngineError) || cause.code !== "PAXOS_NO_QUORUM") throw cause;
+    // That code would tell the caller that nothing was done.
+    throw new EngineError("PAXOS_OUTCOME_UNKNOWN", cause.message, { cause });
+  }
 }
 
 /** Lists snapshots. `countsSpace` adds their space, newest first, for as long as the timeout allows. */
@@ -125,7 +132,7 @@ export function* listSnapshots(
 ): Task<SnapshotList> {
   const { host } = node;
   const untilMs = host.monotonicMs() + timeoutMs / 2;
-  const map = yield* findMap(node, name);
+  const map = yield* findMap(node, name, timeoutMs);
   function* heldBy({ id, sizeBytes }: Snapshot): Task<number | null> {
     let blocks = 0;
     for (let first = 0; first * BLOCK_BYTES < sizeBytes;) {
@@ -181,7 +188,7 @@ export function* flattenVolume({
   name,
   timeoutMs,
 }: Omit<SnapshotRequest, "snapshot">): Task<FlattenProgress> {
-  const map = yield* findMap(node, name);
+  const map = yield* findMap(node, name, timeoutMs);
   const { sizeBytes } = map;
   if (treeOf(map).origin === null) return { isFlat: true, doneBytes: sizeBytes, sizeBytes };
   const reply = (yield* commandOwner(

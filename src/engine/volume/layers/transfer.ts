@@ -136,7 +136,7 @@ export function* writeBytes(
 ): Task<object> {
   const { node, name, timeoutMs } = options;
   const { host } = node;
-  const map = yield* findMap(node, name);
+  const map = yield* findMap(node, name, timeoutMs);
   if (restore !== null && !(yield* isRestoring(options, map, restore)))
     throw restoreOverError(name);
   const pieces = piecesOf(offset, data.length, map.sizeBytes, WRITE_BLOCKS_MAX);

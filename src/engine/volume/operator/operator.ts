@@ -26,7 +26,14 @@ import {
 } from "../placement.ts";
 import { isUp } from "../releases.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "../status.ts";
-import { callPaxos, findMap, OWNER_CALL_MS, RETRY_MS, tryOwnerCommand } from "./owner-calls.ts";
+import {
+  callPaxos,
+  findKnownMap,
+  findMap,
+  OWNER_CALL_MS,
+  RETRY_MS,
+  tryOwnerCommand,
+} from "./owner-calls.ts";
 import { beginRestore, isRestoring, isUnfinished } from "./restoring.ts";
 
 /** The timeout of a status request. It outlasts a takeover, so that a takeover is not reported as a suspension. */
@@ -130,7 +137,7 @@ export function* deleteVolume(
   withSnapshots = false,
   expected: string | null = null,
 ): Task<{ name: string; deleted: true; retired: string[] }> {
-  const map = yield* findMap(node, name);
+  const map = yield* findMap(node, name, timeoutMs);
   if (!mayDelete(map, expected)) throw new EngineError("VOLUME_ASSIGNED", assignmentText(map));
   const clones = clonesOf(node.maps(), map.id);
   const { snapshots } = treeOf(map);
@@ -188,7 +195,7 @@ export function* editVolume(
 ): Task<VolumeStatus> {
   const { host } = node;
   const untilMs = host.monotonicMs() + timeoutMs;
-  const first = yield* findMap(node, name);
+  const first = yield* findMap(node, name, timeoutMs);
   const presences = yield* node.releases.surveyForChange(timeoutMs);
   // A mirror that goes with its node is no sign that the volume wants fewer.
   const goesWithNode =
@@ -197,7 +204,7 @@ export function* editVolume(
     !stayingMembers(host).includes(asked.node as NodeId);
   const edit = goesWithNode ? { ...asked, keepsQuorum: true } : asked;
   checkEdit(node, first, edit, presences);
-  for (let map = first; ; map = yield* findMap(node, name)) {
+  for (let map = first; ; map = yield* findKnownMap(node, name, timeoutMs)) {
     if (map.id !== first.id) throw new EngineError("NOT_FOUND", `${name} was deleted`);
     let why = "its map keeps changing";
     if (!wasActivated(map)) {
@@ -291,7 +298,7 @@ export function* volumeStatus(
   const { host } = node;
   const untilMs = host.monotonicMs() + Math.min(timeoutMs, STATUS_MS);
   for (;;) {
-    const map = yield* findMap(node, name);
+    const map = yield* findKnownMap(node, name, Math.max(timeoutMs, OWNER_CALL_MS));
     node.wake(map);
     const reply = yield* tryOwnerCommand(
       node,
@@ -319,7 +326,7 @@ export function* recoverVolume(
       "VOLUME_NOT_SUSPENDED",
       `${name} is not suspended, so there is nothing to recover`,
     );
-  const { id, epoch } = yield* findMap(node, name);
+  const { id, epoch } = yield* findMap(node, name, timeoutMs);
   node.restart(id, Math.max(1, epoch));
   while (node.owners.get(id)?.state.phase !== "active") {
     if (host.monotonicMs() >= untilMs) {

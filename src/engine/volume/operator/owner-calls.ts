@@ -14,6 +14,8 @@ import type { VolumeNode } from "../node.ts";
 
 export const RETRY_MS = 50;
 export const OWNER_CALL_MS = 1_000;
+/** The timeout of a quorum read. It outlasts an election, and leaves the caller time for another node. */
+const QUORUM_READ_MS = 3_000;
 
 /** Sends a command to a volume's owner. Throws the owner's error, or VOLUME_SUSPENDED. */
 export function* commandOwner(
@@ -25,7 +27,8 @@ export function* commandOwner(
   const { host } = node;
   const untilMs = host.monotonicMs() + timeoutMs;
   for (;;) {
-    const map = node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name));
+    const map =
+      node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name, timeoutMs));
     node.wake(map);
     const reply = yield* tryOwnerCommand(
       node,
@@ -41,21 +44,35 @@ export function* commandOwner(
   }
 }
 
-/** Looks up a volume's map by name. Throws NOT_FOUND. */
-export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
+/** Reads the maps through a quorum, so that they have every earlier change. Throws PAXOS_NO_QUORUM. */
+export function* confirmMaps(node: VolumeNode, timeoutMs: number): Task {
+  const request = { kind: "volume.list", local: false, stored: [] } as const;
+  const withinMs = Math.min(timeoutMs, QUORUM_READ_MS);
+  try {
+    node.takeMaps(yield* callPaxos(node, request, "volume.maps", withinMs));
+  } catch (cause) {
+    if (!(cause instanceof EngineError) || cause.code !== "TIMEOUT") throw cause;
+    // A read has no effect, so even the write that needed it may go to another node.
+    throw new EngineError("PAXOS_NO_QUORUM", `${node.host.self}: ${cause.message}`, { cause });
+  }
+}
+
+/** Like `findMap`, but without a quorum it returns the map in this node's replica, if that has one. */
+export function* findKnownMap(node: VolumeNode, name: string, timeoutMs: number): Task<VolumeMap> {
   yield* until((done) => node.refresh(done));
+  return node.maps().find((map) => map.name === name) ?? (yield* findMap(node, name, timeoutMs));
+}
+
+/** Looks up a volume's current map by name. Throws NOT_FOUND, PAXOS_NO_QUORUM. */
+export function* findMap(
+  node: VolumeNode,
+  name: string,
+  timeoutMs = QUORUM_READ_MS,
+): Task<VolumeMap> {
+  yield* confirmMaps(node, timeoutMs);
   const maps = node.maps();
   const found = maps.find((map) => map.name === name);
   if (found !== undefined) return found;
-  // Only a quorum read can prove that the volume does not exist.
-  const listed = yield* callPaxos(
-    node,
-    { kind: "volume.list", local: false, stored: [] },
-    "volume.maps",
-    OWNER_CALL_MS,
-  );
-  const map = listed.maps.find((each) => each.name === name);
-  if (map !== undefined) return map;
   const others =
     maps.length === 0
       ? "there are none"

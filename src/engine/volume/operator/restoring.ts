@@ -90,8 +90,8 @@ export const restoreOverError = (name: string): EngineError =>
 
 /** Ends a restore, idempotently. Throws VOLUME_EXISTS for a volume that this restore did not create. */
 export function* finishRestore(asking: Named, restore: string): Task<object> {
-  const { node, name } = asking;
-  const map = yield* findMap(node, name);
+  const { node, name, timeoutMs } = asking;
+  const map = yield* findMap(node, name, timeoutMs);
   if (!(yield* hasMark(asking, sourceMark(map, restore)))) throw restoreOverError(name);
   yield* setMark(asking, RESTORING_PREFIX + map.id, false);
   return { name };
@@ -99,8 +99,8 @@ export function* finishRestore(asking: Named, restore: string): Task<object> {
 
 /** Throws VOLUME_CONFLICT if the volume's restore is unfinished. */
 export function* requireRestored(asking: Named): Task {
-  const { node, name } = asking;
-  const { id } = yield* findMap(node, name);
+  const { node, name, timeoutMs } = asking;
+  const { id } = yield* findMap(node, name, timeoutMs);
   if (yield* hasMark(asking, RESTORING_PREFIX + id))
     throw new EngineError("VOLUME_CONFLICT", unfinishedText(name));
 }
