@@ -3,9 +3,14 @@ import { expect, spyOn, test } from "bun:test";
 import { restoreIdOf } from "../../src/engine/base/sha256.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { changeAssignment } from "../../src/engine/volume/assignment/operator.ts";
 import { tombstoneNames } from "../../src/engine/volume/names.ts";
-import { createVolume, deleteVolume } from "../../src/engine/volume/operator/operator.ts";
-import { CompleteVolumes } from "../../src/engine/volume/operator/restoring.ts";
+import {
+  createVolume,
+  deleteVolume,
+  editVolume,
+} from "../../src/engine/volume/operator/operator.ts";
+import { CompleteVolumes, finishRestore } from "../../src/engine/volume/operator/restoring.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { BLOCK, c, served } from "./served-volume.ts";
 
@@ -71,4 +76,19 @@ test("a node whose store cannot be read still knows which volumes were complete"
   );
   const known = node.maps().map((map) => cluster.finish(c, 5_000, () => complete.has(map)));
   expect(known).toEqual([true, null]);
+});
+
+test("a volume gets no assignment and no claim until its restore has finished", () => {
+  const { on } = served();
+  const restore = restoreIdOf("backup");
+  const draft = { name: "half", sizeBytes: 1_024 * BLOCK, restore };
+  on("", ({ node }) => createVolume(node, draft, 5_000));
+  const swap = { kind: "assign", expected: null, attachment: "pod", machine: "m" } as const;
+  const assign = () => on("", ({ node }) => changeAssignment(node, "half", swap, 5_000));
+  const claim = () =>
+    on("", ({ node }) => editVolume(node, "half", { kind: "set", claim: "shop/db" }, 5_000));
+  for (const change of [assign, claim])
+    expect(change).toThrow("the restore of the volume half has not finished");
+  on("", (asking) => finishRestore(asking, restore), "half");
+  expect([claim().claim, assign().assignment?.attachment]).toEqual(["shop/db", "pod"]);
 });

@@ -5,6 +5,7 @@
 import type { Task } from "../../host/task.ts";
 import type { VolumeNode } from "../node.ts";
 import { commandOwner } from "../operator/owner-calls.ts";
+import { requireRestored } from "../operator/restoring.ts";
 import type { VolumeStatus } from "../status.ts";
 import type { AssignmentCommand } from "./commit.ts";
 import { checkAssignRequest } from "./rules.ts";
@@ -20,6 +21,9 @@ export function* changeAssignment(
   timeoutMs: number,
 ): Task<CommittedStatus> {
   if (command.kind === "assign") checkAssignRequest(command);
+  // An assignment would shut the restore out. Clearing one is always allowed.
+  if (command.kind === "assign" && command.attachment !== null)
+    yield* requireRestored({ node, name, timeoutMs });
   const status = (yield* commandOwner(node, name, command, timeoutMs)) as VolumeStatus; // trusted: a member sent it
   return { ...status, isCommitted: true };
 }

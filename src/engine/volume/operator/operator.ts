@@ -34,7 +34,7 @@ import {
   RETRY_MS,
   tryOwnerCommand,
 } from "./owner-calls.ts";
-import { beginRestore, isRestoring, isUnfinished } from "./restoring.ts";
+import { beginRestore, isRestoring, isUnfinished, requireRestored } from "./restoring.ts";
 
 /** The timeout of a status request. It outlasts a takeover, so that a takeover is not reported as a suspension. */
 const STATUS_MS = 4_000;
@@ -196,6 +196,9 @@ export function* editVolume(
   const { host } = node;
   const untilMs = host.monotonicMs() + timeoutMs;
   const first = yield* findMap(node, name, timeoutMs);
+  // A claim would shut the restore out.
+  if (asked.kind === "set" && (asked.claim != null || asked.claimOrigin !== undefined))
+    yield* requireRestored({ node, name, timeoutMs });
   const presences = yield* node.releases.surveyForChange(timeoutMs);
   // A mirror that goes with its node is no sign that the volume wants fewer.
   const goesWithNode =

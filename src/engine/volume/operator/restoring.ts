@@ -102,5 +102,7 @@ export function* requireRestored(asking: Named): Task {
   const { node, name, timeoutMs } = asking;
   const { id } = yield* findMap(node, name, timeoutMs);
   if (yield* hasMark(asking, RESTORING_PREFIX + id))
-    throw new EngineError("VOLUME_CONFLICT", unfinishedText(name));
+    throw new EngineError("VOLUME_CONFLICT", unfinishedText(name), {
+      hint: "wait until `cairn backup restore` has ended, or run it again if it was interrupted",
+    });
 }
