@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { answerCsiCall, csiMethodOf } from "../../src/engine/csi/messages.ts";
 import { claim, FILE_SYSTEM, MIB, nodeObject } from "./requests.ts";
-import { CsiWorld, use } from "./world.ts";
+import { CsiWorld, FAULTS, use } from "./world.ts";
 
 const create = (world: CsiWorld, request: object) =>
   world.call("controller", "CreateVolume", request);
@@ -109,6 +109,65 @@ test("a volume past the cluster's limit is RESOURCE_EXHAUSTED, and leaves no sna
       message: "a cluster can have at most 1 volumes",
     });
   expect(world.cluster.volume("db").snapshots.size).toBe(0);
+});
+
+const SOURCES = [{ volume: { id: "db" } }, { snapshot: { id: "db:s" } }];
+
+test.each(SOURCES)(
+  "a copy of %j without room is RESOURCE_EXHAUSTED and leaves nothing, wherever it is interrupted",
+  async (source) => {
+    for (const fault of FAULTS)
+      for (let faultyStep = 0, stepCount = 1; faultyStep < stepCount; faultyStep++) {
+        const world = new CsiWorld();
+        await create(world, claim("db"));
+        await world.ok("controller", "CreateSnapshot", { volumeId: "db", name: "s" });
+        world.cluster.hasRoom = false;
+        stepCount = 0;
+        world.faultAt = () => (stepCount++ === faultyStep ? fault : null);
+        const copying = world.ok("controller", "CreateVolume", claim("copy", 64, { source }));
+        await expect(copying).rejects.toThrow("RESOURCE_EXHAUSTED: no room");
+        expect([...world.cluster.volumes.keys()]).toEqual(["db"]);
+        expect([...world.cluster.volume("db").snapshots.keys()]).toEqual(["s"]);
+      }
+  },
+);
+
+test.each(SOURCES)(
+  "a finished copy of %j stays when a repeated call is refused",
+  async (source) => {
+    const world = new CsiWorld();
+    await create(world, claim("db"));
+    await world.ok("controller", "CreateSnapshot", { volumeId: "db", name: "s" });
+    const range = { requiredBytes: 32 * MIB, limitBytes: 32 * MIB };
+    await world.ok("controller", "CreateVolume", claim("copy", 0, { source, range }));
+    const larger = { volumeId: "copy", range: { requiredBytes: 64 * MIB } };
+    await world.ok("controller", "ControllerExpandVolume", larger);
+    expect((await create(world, claim("copy", 0, { source, range }))).code).toBe("OUT_OF_RANGE");
+    expect(world.cluster.volumes.has("copy")).toBe(true);
+  },
+);
+
+test.each([
+  [{ parameters: { mirrors: "4" } }, "INVALID_ARGUMENT", "cannot place 4 mirrors"],
+  [{ range: { limitBytes: 16 * MIB } }, "OUT_OF_RANGE", "limit"],
+  [{ range: { requiredBytes: 2 ** 44 } }, "OUT_OF_RANGE", "8T"],
+])("a clone with %j is refused with %s, and leaves nothing", async (fields, code, words) => {
+  const world = new CsiWorld();
+  await create(world, claim("db"));
+  const reply = await create(world, claim("copy", 32, { source: SOURCES[0], ...fields }));
+  expect(reply).toEqual({ code, message: expect.stringContaining(words) });
+  expect([world.cluster.volumes.size, world.cluster.volume("db").snapshots.size]).toEqual([1, 0]);
+});
+
+test("a clone whose source is deleted during the call is NOT_FOUND", async () => {
+  const world = new CsiWorld();
+  await create(world, claim("db"));
+  world.faultAt = (step) => {
+    if (step.endsWith("/clone")) world.cluster.volumes.delete("db");
+    return null;
+  };
+  const reply = await create(world, claim("copy", 32, { source: SOURCES[0] }));
+  expect([reply.code, world.cluster.volumes.size]).toEqual(["NOT_FOUND", 0]);
 });
 
 test("an outage is never NOT_FOUND, and never a finished deletion", async () => {

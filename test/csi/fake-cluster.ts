@@ -30,6 +30,8 @@ const MEMBERS = ["a", "b", "c"] as NodeId[];
 export class FakeCluster {
   readonly volumes = new Map<string, FakeVolume>();
   volumesMax = 256;
+  /** Whether the mirrors have room for the copy that flattens a clone. */
+  hasRoom = true;
 
   volume(name: string): FakeVolume {
     const found = this.volumes.get(name);
@@ -38,8 +40,9 @@ export class FakeCluster {
   }
 
   status(name: string): Json {
-    const { map, snapshots } = this.volume(name);
-    return { name, sizeBytes: map.sizeBytes, snapshotCount: snapshots.size, ...claimStatus(map) };
+    const { map, snapshots, parent } = this.volume(name);
+    const counts = { sizeBytes: map.sizeBytes, snapshotCount: snapshots.size };
+    return { name, ...counts, origin: parent && "a snapshot", ...claimStatus(map) };
   }
 
   answer(route: string, { name, snapshot, body, query }: Json): Json {
@@ -66,6 +69,8 @@ export class FakeCluster {
         volume.map = { ...map, sizeBytes: body.sizeBytes };
         return this.status(name);
       case "POST /flatten":
+        if (volume.parent !== null && !this.hasRoom)
+          throw new EngineError("VOLUME_FULL", "no room");
         if (volume.parent !== null && --volume.parent.calls === 0) volume.parent = null;
         return { isFlat: volume.parent === null };
       case "GET /snapshots":

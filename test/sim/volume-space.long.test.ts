@@ -4,6 +4,7 @@ import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
 import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import {
+  cloneSnapshot,
   deleteSnapshot,
   flattenVolume,
   type SnapshotRequest,
@@ -241,6 +242,72 @@ test("a flatten without room says so, and leaves the clone as it was", () => {
   runFor(world, 2_000);
   expect(() => on("", flatten, "clone")).toThrow("no room");
   expect(content()).toEqual([0xaa, 0xcc, 0xdd, 0, 0, 0xbb]);
+});
+
+/** A clone of 16 MiB of data, on nodes that have this much more than a copy must leave free. */
+function largeClone(roomMib: number) {
+  const all = served(4_096 * BLOCK);
+  const { disk, on, clone, world } = all;
+  for (let first = 0; first < 4_096; first += 128) disk.write(first, 128, 0xaa);
+  on("one", takeSnapshot);
+  const copy = clone("one");
+  runFor(world, SCENARIO_LIMITS.checkpointIdleMs + 2_000);
+  const { reserveBytes, segmentBytes } = SCENARIO_LIMITS;
+  const leave = (mib: number): void =>
+    world.filesOf(b).leaveFree(reserveBytes + 2 * segmentBytes + mib * 1_024 * 1_024);
+  leave(roomMib);
+  return { ...all, copy, leave, copiedBytes: () => copy.owner().state.allocatedBytes() };
+}
+
+test("a flatten that does not fit is refused before it takes any room, and works once it fits", () => {
+  const { on, copy, leave, copiedBytes, world } = largeClone(15);
+  const before = copiedBytes();
+  expect(() => on("", flatten, "clone")).toThrow(/16 MiB.*no room for that on the node b$/);
+  runFor(world, 5_000);
+  expect(copiedBytes()).toBe(before);
+  leave(64);
+  on("", flatten, "clone");
+  expect([treeOf(copy.owner().state.map).origin, copy.byteAt(4_095)]).toEqual([null, 0xaa]);
+});
+
+test.each([
+  ["goes on if the room comes back", true],
+  ["gives up if it does not", false],
+])("a flatten that loses its room waits, and %s", (_, comesBack) => {
+  const { on, copy, leave, copiedBytes, world, hold, owner } = largeClone(64);
+  const { mover } = copy.owner().cleanup;
+  // One step takes a quarter of the data.
+  mover.stepBlocks = () => 1_024;
+  const go = hold(owner().views, "readThrough");
+  on("", flattenVolume, "clone");
+  leave(8);
+  go();
+  for (let call = 0; call < 20; call++) expect(on("", flattenVolume, "clone").isFlat).toBe(false);
+  // The one further block is a page of the table.
+  expect(copiedBytes()).toBe(1_025 * BLOCK);
+  if (comesBack) {
+    leave(64);
+    on("", flatten, "clone");
+  } else expect(() => on("", flatten, "clone")).toThrow("12 MiB");
+  runFor(world, 1_000);
+  expect(treeOf(copy.owner().state.map).origin === null).toBe(comesBack);
+});
+
+test("a flatten needs no room for what the clone has already", () => {
+  const { on, copy, leave } = largeClone(256);
+  for (let first = 0; first < 4_096; first += 128) copy.write(first, 128, 0xbb);
+  leave(8);
+  on("", flatten, "clone");
+  expect(treeOf(copy.owner().state.map).origin).toBeNull();
+});
+
+test("a clone whose mirrors cannot open on full disks is refused for lack of room", () => {
+  const { disk, on, world } = served();
+  disk.write(0, 1, 0xaa);
+  on("one", takeSnapshot);
+  on("one", (asking) => cloneSnapshot(asking, { name: "clone" }));
+  for (const id of [a, b, c]) world.filesOf(id).leaveFree(0);
+  expect(() => on("", flatten, "clone")).toThrow(expect.objectContaining({ code: "VOLUME_FULL" }));
 });
 
 test("a layer that holds only trims keeps its table", () => {

@@ -9,10 +9,10 @@ export const volumeFlatten = command({
   name: "volume flatten",
   summary: "Make a clone independent of its snapshot, while it is in use",
   details:
-    "Copies the data that the clone still reads from the snapshot, which can then be deleted. If the command is interrupted, run it again: it skips what has been copied. A volume that is no clone stays as it is.",
+    "Copies the data that the clone still reads from the snapshot, which can then be deleted. It is refused if a mirror has no room for that data. If the command is interrupted, run it again: it skips what has been copied. A volume that is no clone stays as it is.",
   args: [volumeNameArg],
   options: [],
-  errors: ["NOT_FOUND", "VOLUME_SUSPENDED", "UNAVAILABLE"],
+  errors: ["NOT_FOUND", "VOLUME_FULL", "VOLUME_SUSPENDED", "UNAVAILABLE"],
   examples: ["cairn volume flatten test"],
   async run(ctx) {
     const { name } = ctx.args;

@@ -37,6 +37,8 @@ const CSI_CODES: Readonly<Partial<Record<ErrorCode, CsiCode>>> = {
   VOLUME_ASSIGNED: "FAILED_PRECONDITION",
   VOLUME_CONFLICT: "FAILED_PRECONDITION",
   VOLUME_NAME_RETIRED: "FAILED_PRECONDITION",
+  VOLUME_FULL: "RESOURCE_EXHAUSTED",
+  STORE_FULL: "RESOURCE_EXHAUSTED",
   VOLUME_DEVICE: "INTERNAL",
   // An earlier try has arrived late. The next one finds its result.
   VOLUME_EXISTS: "ABORTED",
@@ -49,6 +51,10 @@ export function toCsiError(error: unknown): CsiError {
   const text = error.ownHint === null ? error.message : `${error.message}; ${error.ownHint}`;
   return new CsiError(CSI_CODES[error.code] ?? "UNAVAILABLE", text);
 }
+
+/** Whether the cluster has refused a call, which Kubernetes may then never repeat. */
+export const isFinalError = (error: unknown): boolean =>
+  !["UNAVAILABLE", "ABORTED"].includes(toCsiError(error).code);
 
 export const hasErrorCode = (error: unknown, code: ErrorCode): boolean =>
   error instanceof EngineError && error.code === code;

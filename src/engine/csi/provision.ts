@@ -3,7 +3,7 @@
  * whether an earlier try has done it. The result needs no other volume, so its source can be deleted.
  */
 import { type CsiCluster, findVolume } from "./cluster.ts";
-import { CsiError, hasErrorCode, toCsiError } from "./errors.ts";
+import { CsiError, hasErrorCode, isFinalError, toCsiError, unlessRefused } from "./errors.ts";
 import type { ContentSource, CsiRequests } from "./messages.ts";
 import {
   type ClassSettings,
@@ -68,16 +68,30 @@ async function createClone(
 ): Promise<number> {
   const found = await (isTemporary ? ensureSnapshot : findSnapshot)(cluster, parent);
   if (found === undefined) throw missingSnapshot(`${parent.name}:${parent.snapshot}`);
-  try {
-    sizeInRange(range, found.sizeBytes);
-    const route = "POST /volumes/:name/snapshots/:snapshot/clone";
-    return (await withinLimit(cluster.request(route, { ...parent, body }))).sizeBytes;
-  } catch (error) {
-    // Kubernetes may never repeat a call that was refused for good.
-    const isFinal = !["UNAVAILABLE", "ABORTED"].includes(toCsiError(error).code);
-    if (isTemporary && isFinal) await removeSnapshot(cluster, parent);
-    throw error;
+  sizeInRange(range, found.sizeBytes);
+  const route = "POST /volumes/:name/snapshots/:snapshot/clone";
+  return (await withinLimit(cluster.request(route, { ...parent, body }))).sizeBytes;
+}
+
+/** Removes what a copy has left. A failure is UNAVAILABLE, so that Kubernetes calls again. */
+async function tidyUp(removal: Promise<void>): Promise<void> {
+  await removal.catch((error: unknown) => {
+    throw new CsiError("UNAVAILABLE", toCsiError(error).message);
+  });
+}
+
+/** Deletes the clone of a refused copy, and its temporary snapshot. A flat volume stays, since Kubernetes may have it. */
+async function removeCopy(cluster: CsiCluster, draft: Draft, parent: Parent): Promise<void> {
+  const { name } = draft;
+  const found = await findVolume(cluster, name);
+  if (found?.claimOrigin === draft.claimOrigin && found.origin !== null) {
+    const request = cluster.request("DELETE /volumes/:name", {
+      name,
+      query: { snapshots: "true" },
+    });
+    await unlessRefused(request, "NOT_FOUND");
   }
+  if (parent.isTemporary) await removeSnapshot(cluster, parent);
 }
 
 /** Grows a volume to at least this size, and returns its size. */
@@ -118,11 +132,18 @@ export async function provisionVolume(
     if (isInRange(found.sizeBytes, range)) return found.sizeBytes;
     throw new CsiError("ALREADY_EXISTS", `${name} exists with ${found.sizeBytes} bytes`);
   }
-  const clonedBytes = found?.sizeBytes ?? (await createClone(cluster, request, draft, parent));
-  const wantedBytes = sizeInRange(range, clonedBytes);
-  const sizeBytes = await growVolume(cluster, { name, sizeBytes: clonedBytes }, wantedBytes);
-  for (let isFlat = false; !isFlat;)
-    ({ isFlat } = await cluster.request("POST /volumes/:name/flatten", { name }));
-  if (parent.isTemporary) await removeSnapshot(cluster, parent);
-  return sizeBytes;
+  try {
+    const clonedBytes = found?.sizeBytes ?? (await createClone(cluster, request, draft, parent));
+    const wantedBytes = sizeInRange(range, clonedBytes);
+    const sizeBytes = await growVolume(cluster, { name, sizeBytes: clonedBytes }, wantedBytes);
+    for (let isFlat = false; !isFlat;)
+      ({ isFlat } = await cluster.request("POST /volumes/:name/flatten", { name }));
+    if (parent.isTemporary) await tidyUp(removeSnapshot(cluster, parent));
+    return sizeBytes;
+  } catch (error) {
+    // Kubernetes never deletes a volume that it was not given. A token without a grant has made nothing.
+    const mayHaveLeftovers = isFinalError(error) && !hasErrorCode(error, "NOT_ALLOWED");
+    if (mayHaveLeftovers) await tidyUp(removeCopy(cluster, draft, parent));
+    throw error;
+  }
 }

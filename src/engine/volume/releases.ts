@@ -77,6 +77,12 @@ export class PeerReleases {
     );
   }
 
+  /** Probes these nodes, and returns those that answer and have no space for this much more. */
+  *withoutSpace(nodes: NodeId[], bytes: number): Task<NodeId[]> {
+    const presences = yield* this.survey(nodes);
+    return nodes.filter((node) => isUp(presences.get(node)) && !this.hasSpace(node, bytes));
+  }
+
   /** Probes every member in the background, to learn whether this node is cut off from all of them. */
   listen(): void {
     this.tasks.run(this.survey());

@@ -29,6 +29,16 @@ export const csiMutants: readonly Mutant[] = [
     edits: [["csi/errors", 'CSI_CODES[error.code] ?? «"UNAVAILABLE"»', '"NOT_FOUND"']],
   },
   {
+    name: "csi.refused-copy-stays",
+    test: ["csi/controller", "without room is RESOURCE_EXHAUSTED"],
+    edits: [["csi/provision", "if («mayHaveLeftovers»)", "false"]],
+  },
+  {
+    name: "csi.finished-copy-deleted",
+    test: ["csi/controller", "stays when a repeated call is refused"],
+    edits: [["csi/provision", "found.origin !== null", "true"]],
+  },
+  {
     name: "csi.outage-is-gone",
     test: ["csi/controller", "an outage is never NOT_FOUND"],
     edits: [["csi/errors", "codes.some((code) => hasErrorCode(error, code))", "true"]],

@@ -46,6 +46,21 @@ export const snapshotMutants: readonly Mutant[] = [
     "false",
   ]),
   byTest("taken-again", "a late repeat", ["layers/commands", "tree.spent.includes(id)", "false"]),
+  bySpaceTest("flatten-ignores-room", "does not fit is refused", [
+    "layers/flatten",
+    "«full.length === 0» && this.mover",
+    "true",
+  ]),
+  byTestIn("volume-evidence")("unfinished-is-assigned", "no assignment and no claim", [
+    "assignment/operator",
+    "command.attachment !== null",
+    "false",
+  ]),
+  byTestIn("volume-evidence")("unfinished-is-claimed", "no assignment and no claim", [
+    "operator/operator",
+    "asked.claim != null",
+    "false",
+  ]),
   bySeed("window-overlooked", ["layers/views", "const newer = «window.runsIn(range)»", "[]"]),
   bySeed("flatten-overwrites", [
     "layers/flatten",

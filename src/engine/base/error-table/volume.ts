@@ -53,6 +53,13 @@ export const volumeErrors = {
     "the volume has no owner, or too few clean mirrors to answer a flush",
     "start the missing nodes; if their disks are lost, see `cairn volume recover --help`",
   ),
+  VOLUME_FULL: row(
+    6,
+    507,
+    false,
+    "a mirror of a clone has no room for the data that flattening would copy",
+    "free space or add a disk on that node; `cairn df` shows what takes the space",
+  ),
   VOLUME_SOURCE_MISSING: row(
     6,
     503,

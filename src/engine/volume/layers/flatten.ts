@@ -1,18 +1,22 @@
 /**
  * Frees a clone from its origin (docs/design/snapshots.md). The owner copies the origin's data into
  * the clone's lowest layer wherever that holds nothing, and then commits the tree without the origin.
- * No copy changes what the clone or one of its snapshots shows, so it can stop at any point.
+ * No copy changes what the clone or one of its snapshots shows, so it can stop at any point. It copies
+ * only while every mirror has room for all that is left, since a part of a copy frees nothing.
  */
+import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import { sizeText } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { LayerTree } from "../../wire/volume-layers.ts";
+import type { Layer, LayerTree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, UNKNOWN } from "../../wire/volume-messages.ts";
 import { batchesOf } from "../owner/spans.ts";
 import {
   type BlockRange,
   blocksIn,
   dataOffset,
+  type Extent,
   endOfLast,
   intersection,
   rangeText,
@@ -34,9 +38,14 @@ export type FlattenProgress = {
 };
 
 type Origin = NonNullable<LayerTree["origin"]>;
+/** A range that one step takes, and where the origin has data from its start on. */
+type Region = { readonly range: BlockRange; readonly data: readonly BlockRange[] };
+type Missing = BlockRange & Extent;
 
 /** A flatten request is answered after this long, with the progress so far. */
 const ANSWER_MS = 500;
+/** A copy that has begun waits for room for this many idle times of a mirror, which then frees its journal. */
+const PATIENCE_FACTOR = 1.5;
 
 export class Flattener {
   /** Why the last step of flattening, or of a layer merge that precedes it, has failed; or null. */
@@ -45,6 +54,14 @@ export class Flattener {
   private readonly mover: LayerMover;
   /** The next block to copy from the clone's origin. All earlier blocks are done. */
   private first = 0;
+  /** The blocks that are still to be copied, as far as they have been counted. The count goes on at `next`. */
+  private left = { blocks: 0, next: 0 };
+  /** Since when the mirrors have lacked room, or null if they have it. */
+  private shortSinceMs: number | null = null;
+  /** Whether blocks were copied since the last refusal. */
+  private hasCopied = false;
+  /** The answer to the next request, once flattening has given up for lack of room. */
+  private refusal: EngineError | null = null;
   private wantedUntilMs = 0;
 
   constructor(owner: OwnerParts, mover: LayerMover) {
@@ -55,17 +72,23 @@ export class Flattener {
   /** Whether flattening should continue, which it does only while it keeps being requested. */
   get isWanted(): boolean {
     const { map, host } = this.owner.state;
-    return host.monotonicMs() < this.wantedUntilMs && treeOf(map).origin !== null;
+    const isAsked = host.monotonicMs() < this.wantedUntilMs && this.refusal === null;
+    return isAsked && treeOf(map).origin !== null;
   }
 
-  /** Requests flattening, which starts at the owner's next tick. Throws VOLUME_SUSPENDED while it is failing. */
+  /** Requests flattening, which starts at the owner's next tick. Throws VOLUME_FULL, or VOLUME_SUSPENDED while it is failing. */
   *request(): Task<FlattenProgress> {
     const { state } = this.owner;
     const { host } = state;
     const untilMs = host.monotonicMs() + ANSWER_MS;
+    if (host.monotonicMs() >= this.wantedUntilMs) this.refusal = null;
     this.wantedUntilMs = untilMs + host.limits.leaseMs;
     while (this.isWanted && host.monotonicMs() < untilMs)
       yield* sleep(host, host.limits.tickMs, "layers");
+    if (this.refusal !== null) {
+      this.wantedUntilMs = 0;
+      throw this.refusal;
+    }
     const { sizeBytes } = state.map;
     const isFlat = treeOf(state.map).origin === null;
     if (isFlat) yield* flushAll(this.owner);
@@ -73,10 +96,9 @@ export class Flattener {
     return { isFlat, doneBytes: isFlat ? sizeBytes : this.first * BLOCK_BYTES, sizeBytes };
   }
 
-  /** Copies one region from the clone's origin. No layer merge may be pending. */
+  /** Counts or copies one region of the clone's origin. No layer merge may be pending. */
   *step({ layers, origin }: LayerTree): Task {
-    const { owner, mover } = this;
-    const { state, views } = owner;
+    const { state } = this.owner;
     const lowest = layers.find(({ parent }) => parent === 0);
     invariant(origin !== null && lowest !== undefined, "only a clone is flattened");
     invariant(
@@ -84,14 +106,54 @@ export class Flattener {
       "a copy into the lowest layer counts for no other",
     );
     if (this.first * BLOCK_BYTES >= state.map.sizeBytes) return yield* this.finish();
-    const { range, data } = yield* this.nextData(origin);
+    if (this.left.next * BLOCK_BYTES < state.map.sizeBytes) yield* this.count(origin, lowest);
+    else if (yield* this.hasRoom()) yield* this.copy(origin, lowest);
+  }
+
+  private *count(origin: Origin, lowest: Layer): Task {
+    const region = yield* this.nextData(origin, this.left.next);
+    const blocks = this.left.blocks + blocksIn(yield* this.missingIn(lowest, region));
+    this.left = { blocks, next: region.range.first + region.range.count };
+  }
+
+  /** Whether every mirror has room for all that is left. Otherwise it waits a little, or sets the refusal. */
+  private *hasRoom(): Task<boolean> {
+    const { node, host, peers, map } = this.owner.state;
+    const bytes = this.left.blocks * BLOCK_BYTES;
+    if (bytes <= 0) return true;
+    const nodes = peers.filter(({ isReadable }) => isReadable).map((peer) => peer.node);
+    const full = yield* node.releases.withoutSpace(nodes, bytes);
+    // A node's space is that of all its disks, and a mirror is on one of them.
+    if (full.length === 0 && this.mover.stepBlocks() > 0) {
+      this.shortSinceMs = null;
+      return true;
+    }
+    // Clients may have written some of the blocks meanwhile.
+    this.left = { blocks: 0, next: this.first };
+    this.shortSinceMs ??= host.monotonicMs();
+    const untilMs = this.shortSinceMs + PATIENCE_FACTOR * host.limits.checkpointIdleMs;
+    if ((this.hasCopied || full.length === 0) && host.monotonicMs() < untilMs) {
+      yield* sleep(host, host.limits.leaseMs, "layers");
+      return false;
+    }
+    this.refusal = noRoomError(map.name, full, `${sizeText(bytes)} of its snapshot`);
+    [this.hasCopied, this.shortSinceMs] = [false, null];
+    return false;
+  }
+
+  private *copy(origin: Origin, lowest: Layer): Task {
+    const { mover } = this;
+    const { state } = this.owner;
+    const region = yield* this.nextData(origin, this.first);
+    const { range } = region;
+    const locating = (): Task<Missing[]> => this.missingIn(lowest, region);
     let next = range.first + range.count;
+    let copiedBlocks = 0;
     const isWhole = yield* mover.fill(lowest, range, function* (put) {
-      const pieces = range.count === 0 ? [] : requireReply(yield* views.locate([lowest], range));
-      const gaps = pieces.filter(({ layer }) => layer === null);
-      const missing = intersection(data, gaps).map((each) => ({ ...each, kind: DATA }));
+      const missing = yield* locating();
       const copied = mover.fitting(missing);
-      if (blocksIn(copied) < blocksIn(missing)) next = endOfLast(copied);
+      copiedBlocks = blocksIn(copied);
+      if (copiedBlocks < blocksIn(missing)) next = endOfLast(copied);
       for (const part of [...batchesOf(copied)].flat()) {
         const body = new Uint8Array(bodyBytes(DATA, part.count));
         const from = { ...origin, range: part };
@@ -100,13 +162,23 @@ export class Flattener {
         yield* put({ kind: DATA, ...part, ...NO_STAMP, body });
       }
     });
+    this.left.blocks -= copiedBlocks;
+    this.hasCopied = true;
     if (isWhole) this.first = next;
   }
 
+  /** The origin's data in a region where the lowest layer holds nothing. */
+  private *missingIn(lowest: Layer, { range, data }: Region): Task<Missing[]> {
+    const { views } = this.owner;
+    const pieces = range.count === 0 ? [] : requireReply(yield* views.locate([lowest], range));
+    const gaps = pieces.filter(({ layer }) => layer === null);
+    return intersection(data, gaps).map((each) => ({ ...each, kind: DATA }));
+  }
+
   /** The next region in which the origin has data, and where. The region may be empty. */
-  private *nextData(origin: Origin): Task<{ range: BlockRange; data: BlockRange[] }> {
+  private *nextData(origin: Origin, from: number): Task<Region> {
     const { node, map } = this.owner.state;
-    const rest = { first: this.first, count: map.sizeBytes / BLOCK_BYTES - this.first };
+    const rest = { first: from, count: map.sizeBytes / BLOCK_BYTES - from };
     const extents = yield* requestExtents(node, { ...origin, range: rest });
     if (extents === null) throw suspendedError(`${nameOf(origin)} cannot be read`);
     const data: BlockRange[] = [];
@@ -128,6 +200,16 @@ export class Flattener {
       return updateTree(tree, { origin: null, branch, snapshots: flagRecovered(tree) });
     });
   }
+}
+
+/** The refusal to copy `what` into a clone. `nodes` are those that lack the room, if they are known. */
+export function noRoomError(clone: string, nodes: readonly string[], what: string): EngineError {
+  const where =
+    nodes.length === 0 ? "on the disk of a mirror" : `on the node ${nodes.join(" and ")}`;
+  return new EngineError(
+    "VOLUME_FULL",
+    `${clone} needs a copy of ${what}, and there is no room for that ${where}`,
+  );
 }
 
 const nameOf = ({ volumeName, snapshotName }: Origin): string => `${volumeName}:${snapshotName}`;

@@ -49,9 +49,14 @@ export class LayerMover {
     return Math.max(0, Math.floor(spareBytes / BLOCK_BYTES));
   }
 
+  /** The blocks that one step has space for. */
+  stepBlocks(): number {
+    return Math.floor(this.spareBlocks() / SPACE_DIVISOR);
+  }
+
   /** Returns as many leading blocks as one step has space for. A hole takes only a table entry. */
   fitting<T extends BlockRange & Extent>(wanted: readonly T[]): T[] {
-    let left = Math.floor(this.spareBlocks() / SPACE_DIVISOR);
+    let left = this.stepBlocks();
     if (left === 0 && wanted.length > 0)
       throw suspendedError("its mirrors have no room for more blocks");
     return wanted.flatMap((each) => {

@@ -7,13 +7,13 @@ import type { Task } from "../../host/task.ts";
 import { SNAPSHOTS_MAX, type Snapshot } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { isBlankSnapshot, newClaim } from "../assignment/rules.ts";
-import { VOLUME_NAME, type VolumeDraft } from "../map.ts";
+import { cleanNodes, VOLUME_NAME, type VolumeDraft } from "../map.ts";
 import type { VolumeNode } from "../node.ts";
 import { createVolume } from "../operator/operator.ts";
 import { commandOwner, findMap, OWNER_CALL_MS, tryOwnerCommand } from "../operator/owner-calls.ts";
 import type { UniqueBlocks } from "./commands.ts";
 import { changeTokenOf } from "./descent.ts";
-import type { FlattenProgress } from "./flatten.ts";
+import { type FlattenProgress, noRoomError } from "./flatten.ts";
 import { isBackupSnapshot } from "./identity.ts";
 import { lineageLength } from "./snapshot-disk.ts";
 import {
@@ -182,7 +182,7 @@ export function* cloneSnapshot(
   return (yield* createVolume(node, { ...draft, sizeBytes, tree, isNew }, timeoutMs)) ?? {};
 }
 
-/** Has the owner flatten a clone for a short while. The caller repeats this until the volume is flat. */
+/** Has the owner flatten a clone for a short while. The caller repeats this until the volume is flat. Throws VOLUME_FULL. */
 export function* flattenVolume({
   node,
   name,
@@ -191,12 +191,15 @@ export function* flattenVolume({
   const map = yield* findMap(node, name, timeoutMs);
   const { sizeBytes } = map;
   if (treeOf(map).origin === null) return { isFlat: true, doneBytes: sizeBytes, sizeBytes };
-  const reply = (yield* commandOwner(
-    node,
-    name,
-    { kind: "flatten" },
-    timeoutMs,
-  )) as FlattenProgress; // trusted: a member sent it
-  if (reply.isFlat) node.announce();
-  return reply;
+  try {
+    const command = { kind: "flatten" } as const;
+    const reply = (yield* commandOwner(node, name, command, timeoutMs)) as FlattenProgress; // trusted: a member sent it
+    if (reply.isFlat) node.announce();
+    return reply;
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "VOLUME_SUSPENDED") throw error;
+    // On a full disk a new clone's mirror does not even open, so no owner can say that.
+    const full = yield* node.releases.withoutSpace(cleanNodes(map), 0);
+    throw full.length === 0 ? error : noRoomError(name, full, "its snapshot's data");
+  }
 }
