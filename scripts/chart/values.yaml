@@ -76,7 +76,7 @@ csi:
     isDefault: false
     # Kubernetes cannot change these two in an existing class.
     reclaimPolicy: Delete
-    # Any of mirrors, writeQuorum and answer, as in `cairn volume create`.
+    # Any of mirrors, writeQuorum, answer and snapshotSchedule (such as 6h:28), as in `cairn volume create`.
     parameters: {}
   sidecars:
     # Where these images are: the folder sig-storage of the Kubernetes project's registry, or your mirror.

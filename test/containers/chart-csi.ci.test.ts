@@ -92,14 +92,14 @@ helmTest(
 helmTest(
   "the classes take their values, and the one for snapshots needs its CRD (helm)",
   async () => {
-    const values = `${ON},storage.className=local,csi.storageClass.isDefault=true,csi.storageClass.parameters.mirrors=2`;
+    const values = `${ON},storage.className=local,csi.storageClass.isDefault=true,csi.storageClass.parameters.mirrors=2,csi.storageClass.parameters.snapshotSchedule=6h:28`;
     const all = await render(values, "cairn", "--api-versions", "snapshot.storage.k8s.io/v1");
     expect(ofKind(all, "CSIDriver")["metadata"].name).toBe(CSI_DRIVER_NAME);
     expect(ofKind(all, "VolumeSnapshotClass")["driver"]).toBe(CSI_DRIVER_NAME);
     expect(ofKind(all, "StorageClass")).toMatchObject({
       metadata: { annotations: { "storageclass.kubernetes.io/is-default-class": "true" } },
       provisioner: CSI_DRIVER_NAME,
-      parameters: { mirrors: "2" },
+      parameters: { mirrors: "2", snapshotSchedule: "6h:28" },
     });
     expect(ofKind(await render(ON), "VolumeSnapshotClass")).toBeUndefined();
   },
@@ -200,6 +200,7 @@ for (const [values, cause] of [
     `${ON},dataDisks[0].name=disk1,dataDisks[0].size=1Ti,dataDisks[0].className=cairn`,
     "claim disk1",
   ],
+  [`${ON},csi.storageClass.parameters.snapshotSchedule=daily`, "snapshotSchedule"],
   [`${ON},csi.storageClass.parameters.replicas=2`, "replicas"],
   [`${ON},networkPolicy.enabled=true`, "needs networkPolicy.machines"],
   [`${ON},tls.secretName=tls,tls.clientCaPorts={admin}`, "needs csi.clientTlsSecretName"],

@@ -25,6 +25,12 @@ test.each([
   ],
   [{ parameters: { mirrors: "three" } }, "INVALID_ARGUMENT", '"three"'],
   [{ parameters: { answer: "soon" } }, "INVALID_ARGUMENT", '"soon"'],
+  [{ parameters: { snapshotSchedule: "10s:5" } }, "INVALID_ARGUMENT", "must be 1m to"],
+  [
+    { parameters: { snapshotSchedule: "daily" }, source: { volume: { id: "gone" } } },
+    "INVALID_ARGUMENT",
+    "such as 6h:28",
+  ],
   [{ mutableParameters: { iops: "1" } }, "INVALID_ARGUMENT", '"iops"'],
   [{ range: { requiredBytes: -1 } }, "INVALID_ARGUMENT", "negative"],
   [{ range: { requiredBytes: 2 ** 43 + 1 } }, "OUT_OF_RANGE", "8T"],
@@ -202,6 +208,33 @@ test("a volume is not deleted while it has a snapshot, or a live machine has it"
   world.nodeReply = { status: 200, body: nodeObject("Unknown"), nowMs: 360_000 };
   expect([(await remove()).code, (await remove()).code]).toEqual(["OK", "OK"]);
   expect(world.cluster.volumes.size).toBe(0);
+});
+
+test("a class sets a snapshot schedule, and a request without one keeps the digest of 0.9.0", async () => {
+  const world = new CsiWorld();
+  await create(world, claim("db", 32, { parameters: { snapshotSchedule: "6h:28" } }));
+  expect(world.cluster.volume("db").map.schedule).toEqual({ everyMs: 21_600_000, keep: 28 });
+  await create(world, claim("old", 32, { parameters: { mirrors: "2" } }));
+  const digest = Bun.SHA256.hash('["old",{"mirrors":2},null,null]', "hex").slice(0, 32);
+  expect(world.cluster.volume("old").map.claim?.origin).toBe(`csi:${digest}`);
+});
+
+test("a scheduled snapshot can be restored, outlasts a refused deletion, and refuses none", async () => {
+  const world = new CsiWorld();
+  await create(world, claim("db"));
+  const { snapshots, content } = world.cluster.volume("db");
+  snapshots.set("auto-1", { content, sizeBytes: 32 * MIB, isNew: false, isScheduled: true });
+  await create(world, claim("copy", 32, { source: { snapshot: { id: "db:auto-1" } } }));
+  await world.call("controller", "CreateSnapshot", { volumeId: "db", name: "mine" });
+  const remove = () => world.call("controller", "DeleteVolume", { volumeId: "db" });
+  expect(await remove()).toEqual({
+    code: "FAILED_PRECONDITION",
+    message: expect.stringMatching(/first: mine$/),
+  });
+  expect([...snapshots.keys()]).toEqual(["auto-1", "mine"]);
+  await world.call("controller", "DeleteSnapshot", { snapshotId: "db:mine" });
+  await remove();
+  expect([...world.cluster.volumes.keys()]).toEqual(["copy"]);
 });
 
 test("a clone that was given up does not keep its source from being deleted", async () => {

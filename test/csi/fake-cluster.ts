@@ -8,6 +8,7 @@ import {
   newClaim,
   withAssignment,
 } from "../../src/engine/volume/assignment/rules.ts";
+import { withSchedule } from "../../src/engine/volume/layers/schedule.ts";
 import { newMap } from "../../src/engine/volume/map.ts";
 import { NO_STAMP } from "../../src/engine/volume/stamp.ts";
 import type { VolumeMap } from "../../src/engine/wire/volume-messages.ts";
@@ -16,7 +17,7 @@ import type { VolumeMap } from "../../src/engine/wire/volume-messages.ts";
 export type Json = Record<string, any>;
 /** What a volume holds. `fileSystemBytes` is 0 if it has no file system. */
 export type Content = { fileSystemBytes: number; data: string[] };
-type Snapshot = { content: Content; sizeBytes: number; isNew: boolean };
+type Snapshot = { content: Content; sizeBytes: number; isNew: boolean; isScheduled?: boolean };
 export type FakeVolume = {
   map: VolumeMap;
   content: Content;
@@ -41,7 +42,8 @@ export class FakeCluster {
 
   status(name: string): Json {
     const { map, snapshots, parent } = this.volume(name);
-    const counts = { sizeBytes: map.sizeBytes, snapshotCount: snapshots.size };
+    const snapshotCount = [...snapshots.values()].filter((each) => !each.isScheduled).length;
+    const counts = { sizeBytes: map.sizeBytes, snapshotCount };
     return { name, ...counts, origin: parent && "a snapshot", ...claimStatus(map) };
   }
 
@@ -56,7 +58,8 @@ export class FakeCluster {
         return this.status(name);
       case "DELETE ":
         if (!mayDelete(map, query.expected ?? null)) throw new EngineError("VOLUME_ASSIGNED", name);
-        if (snapshots.size > 0) throw new EngineError("VOLUME_CONFLICT", "it has snapshots");
+        if (this.status(name)["snapshotCount"] > 0)
+          throw new EngineError("VOLUME_CONFLICT", "it has snapshots");
         return { deleted: this.volumes.delete(name) };
       case "POST /assign":
         volume.map = withAssignment(map, body, NO_STAMP);
@@ -99,15 +102,17 @@ export class FakeCluster {
     if (this.volumes.has(name)) throw new EngineError("VOLUME_EXISTS", name);
     if (this.volumes.size >= this.volumesMax)
       throw new EngineError("NOT_ALLOWED", `a cluster can have at most ${this.volumesMax} volumes`);
-    const map = { ...newMap(1, { ...draft, name, sizeBytes }, MEMBERS), claim: newClaim(draft) };
+    const first = newMap(1, { ...draft, name, sizeBytes }, MEMBERS);
+    const map = { ...withSchedule(first, draft["snapshotSchedule"]), claim: newClaim(draft) };
     const parent = snapshot && { snapshot, calls: 2 };
     this.volumes.set(name, { map, content, snapshots: new Map(), parent });
     return this.status(name);
   }
 }
 
-const snapshotAnswer = (name: string, { sizeBytes }: Snapshot): Json => ({
+const snapshotAnswer = (name: string, { sizeBytes, isScheduled }: Snapshot): Json => ({
   name,
+  isScheduled,
   sizeBytes,
   takenAt: "2027-01-01T00:00:00.250Z",
 });

@@ -247,6 +247,21 @@ test("a volume with too few mirrors degrades the cluster, and the advice names i
   expect(problems[0]?.fix).toContain("`cairn volume set one --mirrors 3`");
 });
 
+test("an overdue snapshot is a problem with its cause, and a schedule that is on time is none", async () => {
+  const onTime = volumeOf("logs", { snapshotSchedule: "1h:24", overdueSnapshot: null });
+  expect((await overviewOf(...all({ volumes: [onTime] }))).state).toBe("healthy");
+  const overdueSnapshot = { lateMs: 7_200_000, reason: "its disk is full" };
+  const late = [..."abcdefg"].map((name) => volumeOf(name, { overdueSnapshot }));
+  const nodes = all({ volumes: [onTime, ...late] });
+  const { overview, problems } = assessInDetail(await gather(nodes), new Date());
+  expect(overview.services.volumes.state).toBe("degraded");
+  expect(problems[0]).toMatchObject({
+    check: "volumes",
+    text: "the scheduled snapshot of volume a is overdue by 2h 0m: its disk is full",
+  });
+  expect(overview.problems.slice(5)).toEqual(["2 more volumes with an overdue snapshot"]);
+});
+
 test("each part shows its oldest scrub, and none while a node has not ended one", async () => {
   const overview = await overviewOf(
     node("a", { status: { scrubAgesMs: { store: 1_000, log: null, s3: 7_200_000 } } }),

@@ -6,6 +6,7 @@
  * `volume-v3/` and `volume-maps-v3/` are a mirror with two snapshots, and its store with a clone.
  * `volume-maps-v4/` has maps with plans: a default volume with a snapshot, a shared one that wants one
  * mirror, and a claimed one that has had two assignments.
+ * `volume-maps-v5/` has a volume with a schedule, a scheduled snapshot and a user's, and one without.
  * `volume-trail-v1/` is a mirror with two transactions in the trail of its state files, and a third in its journal.
  */
 import { expect, test } from "bun:test";
@@ -23,6 +24,7 @@ import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
 import { storedView } from "../../src/engine/paxos/services/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { LaneContext } from "../../src/engine/volume/lanes.ts";
+import { isScheduledId } from "../../src/engine/volume/layers/identity.ts";
 import { readMirrorTree } from "../../src/engine/volume/layers/record.ts";
 import { areaStart, headChain } from "../../src/engine/volume/layers/tree.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
@@ -33,7 +35,7 @@ import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
 import { HASH_BYTES, hashTxn } from "../../src/engine/volume/mirror/trail.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import type { BlockRange } from "../../src/engine/volume/runs.ts";
-import { volumeService } from "../../src/engine/volume/service.ts";
+import { allMaps, volumeService } from "../../src/engine/volume/service.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../src/engine/wire/volume-layers.ts";
 import { DATA, HOLE, type VolumeMap, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK } from "./raw-nbd.ts";
@@ -253,4 +255,19 @@ test("maps of format 4 open with their plans and claims, and stop a build that r
   });
   checkFormats([volumeService], snap);
   expect(() => checkFormats([{ ...volumeService, format: 3 }], snap)).toThrow("have format 4");
+});
+
+test("maps of format 5 open with their schedules, and stop a build that reads only format 4", async () => {
+  await using undo = new AsyncDisposableStack();
+  const { snap, view } = await openMaps("volume-maps-v5", undo);
+  const [disk, plain] = allMaps(view) as [VolumeMap, VolumeMap];
+  expect([disk.schedule, plain.schedule]).toEqual([{ everyMs: 21_600_000, keep: 28 }, undefined]);
+  expect(disk.tree?.snapshots.map(({ name, id }) => [name.slice(0, 5), isScheduledId(id)])).toEqual(
+    [
+      ["auto-", true],
+      ["auto-", false],
+    ],
+  );
+  checkFormats([volumeService], snap);
+  expect(() => checkFormats([{ ...volumeService, format: 4 }], snap)).toThrow("have format 5");
 });

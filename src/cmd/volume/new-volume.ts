@@ -8,7 +8,13 @@ import { sizeText } from "../../engine/base/text.ts";
 import { WINDOW_MODE_WARNING } from "../../engine/health/findings.ts";
 import { DEFAULT_ANSWER } from "../../engine/volume/map.ts";
 import type { Context } from "../cli/spec.ts";
-import { answerModeOption, chosenExclusive, WRITE_QUORUM_HELP, writerOptions } from "./settings.ts";
+import {
+  answerModeOption,
+  chosenExclusive,
+  scheduleOption,
+  WRITE_QUORUM_HELP,
+  writerOptions,
+} from "./settings.ts";
 
 export const VOLUME_NAME_HELP = 'up to 64 lower-case letters, digits, ".", "_" and "-"';
 
@@ -33,6 +39,7 @@ export const newVolumeOptions = [
     description: `${WRITE_QUORUM_HELP} (default: half, rounded up)`,
   },
   { ...answerModeOption, default: DEFAULT_ANSWER },
+  scheduleOption,
   ...writerOptions,
   {
     name: "reuse-name",
@@ -46,6 +53,7 @@ type Chosen = {
   readonly on: string | undefined;
   readonly "write-quorum": number | undefined;
   readonly answer: string | undefined;
+  readonly "snapshot-schedule": string | undefined;
   readonly exclusive: boolean;
   readonly shared: boolean;
   readonly "reuse-name": boolean;
@@ -60,6 +68,7 @@ export const volumeDraftOf = (
   on: options.on?.split(","),
   writeQuorum: options["write-quorum"],
   answer: options.answer,
+  snapshotSchedule: options["snapshot-schedule"],
   exclusive: chosenExclusive(options) ?? true,
   reuseName: options["reuse-name"] || undefined,
 });

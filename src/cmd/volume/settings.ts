@@ -1,17 +1,19 @@
 /**
  * `cairn volume set` and `cairn volume detach`: how many mirrors a volume wants, when it acknowledges a
- * write, and who may write.
+ * write, when it takes snapshots, and who may write.
  */
 
 import { isIP } from "node:net";
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized } from "../../engine/base/text.ts";
+import type { VolumeClient } from "../../engine/client/volume.ts";
 import { WINDOW_MODE_WARNING } from "../../engine/health/findings.ts";
+import { NO_SCHEDULE, parseSchedule } from "../../engine/volume/layers/schedule.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
 import { command } from "../cli/spec.ts";
 import { openVolumeClient, volumeNameArg } from "./arguments.ts";
-import { writerText } from "./view.ts";
+import { scheduleLine, writerText } from "./view.ts";
 
 export const answerModeOption = {
   name: "answer",
@@ -19,6 +21,14 @@ export const answerModeOption = {
   value: "MODE",
   description:
     "answer a write when the owner has it in memory, when W mirrors have applied it, or when they have synced it",
+} as const;
+
+export const scheduleOption = {
+  name: "snapshot-schedule",
+  type: "string",
+  value: "EVERY:KEEP",
+  description:
+    "take a snapshot this often, and keep this many of them, such as 6h:28; off ends that",
 } as const;
 
 export const WRITE_QUORUM_HELP = "the fewest up-to-date mirrors that may answer a flush";
@@ -57,9 +67,28 @@ function mirrorOutlook({ name, mirrors, missingMirrors }: VolumeAnswer, wanted: 
   return `${counts}; more are added ${missingMirrors ? "in the background" : "when nodes join"}`;
 }
 
+/** Says which snapshots a new schedule would delete, or returns null if it deletes none at once. */
+async function pruningPlan(
+  client: VolumeClient,
+  name: string,
+  text: string,
+): Promise<string | null> {
+  const keep = parseSchedule(text)?.keep;
+  if (keep === undefined) return null;
+  const { scheduledSnapshotCount = 0, snapshotSchedule } = await client.status(name);
+  // A snapshot that the present schedule would delete too is no loss.
+  const keptCount = Math.min(
+    scheduledSnapshotCount,
+    parseSchedule(snapshotSchedule ?? NO_SCHEDULE)?.keep ?? scheduledSnapshotCount,
+  );
+  if (keptCount <= keep) return null;
+  return `Delete all but the newest ${keep} of the ${scheduledSnapshotCount} scheduled snapshots of ${name}. This cannot be undone.`;
+}
+
 export const volumeSet = command({
   name: "volume set",
-  summary: "Change a volume's number of mirrors, answer mode or write quorum, or who may write",
+  summary:
+    "Change a volume's number of mirrors, answer mode, write quorum or snapshot schedule, or who may write",
   details: "Clients stay attached.",
   args: [volumeNameArg],
   options: [
@@ -76,6 +105,7 @@ export const volumeSet = command({
       value: "W",
       description: WRITE_QUORUM_HELP,
     },
+    scheduleOption,
     ...writerOptions,
     {
       name: "admit",
@@ -97,20 +127,36 @@ export const volumeSet = command({
         "end the claim of a volume that is not assigned, so that ordinary clients can write",
     },
   ],
-  errors: [...EDIT_ERRORS, "BAD_OPTION", "VOLUME_ASSIGNED", "VOLUME_CONFLICT"],
-  examples: ["cairn volume set vol0 --answer durable", "cairn volume set vol0 --mirrors 3"],
+  errors: [...EDIT_ERRORS, "BAD_OPTION", "NEEDS_ANSWER", "VOLUME_ASSIGNED", "VOLUME_CONFLICT"],
+  examples: [
+    "cairn volume set vol0 --answer durable",
+    "cairn volume set vol0 --mirrors 3",
+    "cairn volume set vol0 --snapshot-schedule 6h:28",
+  ],
   async run(ctx) {
     const { answer, mirrors, admit, "write-quorum": writeQuorum } = ctx.options;
     const successor = ctx.options["hand-to"]?.replace(/^none$/, "");
     const exclusive = chosenExclusive(ctx.options);
     const claim = ctx.options["no-claim"] ? null : undefined;
-    const settings = { mirrors, answer, admit, heir: successor, writeQuorum, exclusive, claim };
+    const snapshotSchedule = ctx.options["snapshot-schedule"];
+    const settings = {
+      mirrors,
+      answer,
+      admit,
+      heir: successor,
+      writeQuorum,
+      exclusive,
+      claim,
+      snapshotSchedule,
+    };
     if (Object.values(settings).every((each) => each === undefined))
       throw new EngineError(
         "USAGE",
-        "volume set: give --mirrors, --answer, --write-quorum, --exclusive, --shared, --admit, --hand-to or --no-claim",
+        "volume set: give --mirrors, --answer, --write-quorum, --snapshot-schedule, --exclusive, --shared, --admit, --hand-to or --no-claim",
       );
     const client = await openVolumeClient(ctx);
+    const plan = await pruningPlan(client, ctx.args.name, snapshotSchedule ?? NO_SCHEDULE);
+    if (plan !== null && !(await ctx.confirm(plan))) return;
     const status = await client.request("POST /volumes/:name/set", {
       name: ctx.args.name,
       body: settings,
@@ -125,6 +171,7 @@ export const volumeSet = command({
       `${status.name}: answer mode ${status.answer}, write quorum ${status.writeQuorum}; ${access}`,
     );
     if (mirrors !== undefined) ctx.logLine(mirrorOutlook(status, mirrors));
+    if (snapshotSchedule !== undefined) ctx.logLine(scheduleLine(status));
     if (answer === "window") ctx.logLine(WINDOW_MODE_WARNING);
   },
 });

@@ -2,9 +2,9 @@
  * The commands for snapshots and clones of volumes (docs/volumes.md).
  */
 
+import type { AnswerTo } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
-import type { SnapshotStatus } from "../../engine/volume/layers/operator.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import { commandLineOf, Refusal } from "../cli/refusal.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
@@ -26,7 +26,10 @@ function parsed(text: string): { readonly name: string; readonly snapshot: strin
 }
 
 /** Looks up the snapshot `VOLUME:SNAPSHOT`. Throws NOT_FOUND. */
-async function find(client: VolumeClient, text: string): Promise<SnapshotStatus> {
+async function find(
+  client: VolumeClient,
+  text: string,
+): Promise<AnswerTo<"POST /volumes/:name/snapshots">> {
   const { name: volume, snapshot: name } = parsed(text);
   const { snapshots } = await client.request("GET /volumes/:name/snapshots", { name: volume });
   const found = snapshots.find((each) => each.name === name);
@@ -82,16 +85,21 @@ const list = command({
     const client = await openVolumeClient(ctx);
     const request = { name: ctx.args.name, query: { space: "true" } };
     const { snapshots, isFreeing } = await client.request("GET /volumes/:name/snapshots", request);
-    const rows = snapshots.map(({ name, takenAt, sizeBytes, heldBytes, clones }) => [
+    const hasScheduled = snapshots.some(({ isScheduled }) => isScheduled === true);
+    const rows = snapshots.map(({ name, takenAt, sizeBytes, heldBytes, clones, isScheduled }) => [
       name,
       takenAt.replace(/\.\d+/, ""),
       sizeOrDash(sizeBytes),
       sizeOrDash(heldBytes),
+      ...(hasScheduled ? [isScheduled === true ? "yes" : "no"] : []),
       clones.join(" "),
     ]);
     await ctx.answer(
       snapshots,
-      formatTable([["NAME", "TAKEN", "SIZE", "HELD", "CLONES"], ...rows]),
+      formatTable([
+        ["NAME", "TAKEN", "SIZE", "HELD", ...(hasScheduled ? ["SCHEDULED"] : []), "CLONES"],
+        ...rows,
+      ]),
     );
     if (isFreeing) ctx.logLine("the space of deleted snapshots is still being given back");
   },

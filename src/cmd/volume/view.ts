@@ -4,8 +4,10 @@
 
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
-import { mirrorShortage } from "../../engine/health/volumes.ts";
+import { formatDuration } from "../../engine/base/units.ts";
+import { mirrorShortage, overdueText } from "../../engine/health/volumes.ts";
 import type { ProgressDisplay } from "../../engine/operations/waiting.ts";
+import { NO_SCHEDULE, parseSchedule } from "../../engine/volume/layers/schedule.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
 import { formatTable } from "../cli/table.ts";
@@ -69,6 +71,15 @@ const exclusiveText = ({
 }: NonNullable<VolumeAnswer["exclusive"]>): string =>
   `exclusive: ${holder || "no host"} writes${successor ? `, and ${successor} is next` : ""}${detached.length === 0 ? "" : `; detached: ${detached.join(", ")}`}`;
 
+/** Says what a volume's snapshot schedule is, and what it has done. */
+export function scheduleLine(status: VolumeAnswer): string {
+  const { snapshotSchedule, scheduledSnapshotCount = 0, overdueSnapshot } = status;
+  const schedule = parseSchedule(snapshotSchedule ?? NO_SCHEDULE);
+  const rule = schedule && `every ${formatDuration(schedule.everyMs)}, keep ${schedule.keep}`;
+  const overdue = overdueSnapshot == null ? "" : `; the next is ${overdueText(overdueSnapshot)}`;
+  return `snapshot schedule: ${rule ?? NO_SCHEDULE}; ${scheduledSnapshotCount} kept now${overdue}`;
+}
+
 export function volumeStatusText(status: VolumeAnswer): string {
   const { name, state, reason, window, clients, counters } = status;
   const mirrors = status.mirrors.map((mirror) => [
@@ -89,6 +100,7 @@ export function volumeStatusText(status: VolumeAnswer): string {
     ...(status.isUnfinished ? ["its restore has not finished, so it is not served"] : []),
     ...(status.origin == null ? [] : [`a clone of ${status.origin}`]),
     ...(status.snapshotCount ? [`snapshots: ${status.snapshotCount}`] : []),
+    ...(status.snapshotSchedule || status.scheduledSnapshotCount ? [scheduleLine(status)] : []),
     ...(writer === null ? [] : [writer]),
     formatTable([["MIRROR", "STATE", "PREFIX", "DIRTY", "PENDING", "READS", "REASON"], ...mirrors]),
     `window: ${window.count} transactions, ${sizeText(window.bytes)} of ${sizeText(window.bytesMax)}; ${sizeText(window.notDurableBytes)} not durable yet`,

@@ -193,7 +193,11 @@ const remove = command({
     "The space of a snapshot is given back in the background. A volume or snapshot that has a clone cannot be deleted.",
   args: [{ name: "name", description: "the volume, or VOLUME:SNAPSHOT" }],
   options: [
-    { name: "snapshots", type: "flag", description: "delete the volume's snapshots with it" },
+    {
+      name: "snapshots",
+      type: "flag",
+      description: "delete the volume's snapshots with it; scheduled ones go without this",
+    },
     expectedOption,
   ],
   errors: [
@@ -219,9 +223,10 @@ const remove = command({
         "VOLUME_CONFLICT",
         `${name} has snapshots; delete them first, or add --snapshots to delete them too`,
       );
+    const snapshotCount = found.snapshotCount + (found.scheduledSnapshotCount ?? 0);
     const plan = [
       `Delete ${name} (${sizeText(found.sizeBytes)}, ${sizeOrDash(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
-      ...(found.snapshotCount ? [`Its snapshots (${found.snapshotCount}) are deleted too.`] : []),
+      ...(snapshotCount > 0 ? [`Its snapshots (${snapshotCount}) are deleted too.`] : []),
       ...(found.needsAssignment === true ? [`It is ${claimText(found)}.`] : []),
       ...found.clients.map(({ id }) => `The client ${id} is connected, and will get errors.`),
     ];

@@ -421,6 +421,9 @@ export const volumeSchema = {
   wantedMirrors: optional(orNull(uint)),
   missingMirrors: optional(uint),
   snapshotCount: uint,
+  snapshotSchedule: optional(orNull(text)),
+  scheduledSnapshotCount: optional(uint),
+  overdueSnapshot: optional(orNull({ lateMs: number, reason: text })),
   isUnfinished: optional(flag),
   origin: orNull(text),
   needsAssignment: optional(flag),
@@ -461,6 +464,7 @@ export const snapshotSchema = {
   heldBytes: orNull(number),
   clones: texts,
   mark: text,
+  isScheduled: optional(flag),
 };
 
 export const s3Status = {

@@ -96,6 +96,7 @@ const newVolume = {
   reuseName: someFlag,
   claim: optional(orNull(text)),
   claimOrigin: optional(orNull(text)),
+  snapshotSchedule: someText,
 };
 
 export const ROUTES = {
@@ -305,6 +306,7 @@ export const ROUTES = {
       heir: someText,
       claim: newVolume.claim,
       claimOrigin: newVolume.claimOrigin,
+      snapshotSchedule: someText,
     },
     answer: volumeSchema,
   },

@@ -10,6 +10,7 @@ import { callAdminPort, streamAdmin } from "../calls/admin-client.ts";
 import { collectExactly } from "../client/line-stream.ts";
 import { isContentToken } from "../volume/layers/descent.ts";
 import { backupSnapshotName } from "../volume/layers/identity.ts";
+import { scheduleText } from "../volume/layers/schedule.ts";
 import type { ChangedRanges } from "../volume/layers/transfer.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
@@ -100,6 +101,7 @@ async function saveVolume(
     writeQuorum,
     answer,
     exclusive: map.exclusive !== undefined,
+    snapshotSchedule: map.schedule && scheduleText(map.schedule),
     claim: claim && { name: claim.name, origin: claim.origin, wasNew: claim.isNew },
   };
   const before = options.previous.find((each) => each.name === name);

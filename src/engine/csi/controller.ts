@@ -42,7 +42,9 @@ async function deleteVolume({ cluster, fetchNode }: ControllerDeps, name: string
   if (assignment != null)
     await requireGivenUp(fetchNode, { volume: name, machine: assignment.machine });
   const snapshots = found.snapshotCount === 0 ? [] : await snapshotsOf(cluster, name);
-  const names = snapshots.filter((each) => !isBackupSnapshot(each)).map((each) => each.name);
+  const names = snapshots
+    .filter((each) => !isBackupSnapshot(each) && each.isScheduled !== true)
+    .map((each) => each.name);
   const kept = names.filter((each) => !isCloningSnapshot(each));
   if (kept.length > 0)
     throw new CsiError(

@@ -3,6 +3,7 @@
  */
 import { createHash } from "node:crypto";
 import { isAbsolute } from "node:path";
+import { parseSchedule } from "../volume/layers/schedule.ts";
 import { checkNameAndSize, VOLUME_NAME } from "../volume/map.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import { CsiError, toCsiError } from "./errors.ts";
@@ -75,19 +76,25 @@ export type ClassSettings = {
   readonly mirrors: number | undefined;
   readonly writeQuorum: number | undefined;
   readonly answer: string | undefined;
+  readonly snapshotSchedule: string | undefined;
 };
 
-/** Reads the parameters of a StorageClass. The cluster checks their values. */
+/** Reads the parameters of a StorageClass. The cluster checks the values that depend on it. */
 export function classSettingsOf(parameters: TextMap): ClassSettings {
-  refuseUnknownParameters(parameters, ["mirrors", "writeQuorum", "answer"]);
+  refuseUnknownParameters(parameters, ["mirrors", "writeQuorum", "answer", "snapshotSchedule"]);
   const count = (key: string): number | undefined => {
     const text = parameters[key];
     if (text === undefined) return undefined;
     if (/^\d{1,3}$/.test(text)) return Number(text);
     throw invalid(`the parameter ${key} is ${JSON.stringify(text)}, expected a small number`);
   };
-  const { answer } = parameters;
-  return { mirrors: count("mirrors"), writeQuorum: count("writeQuorum"), answer };
+  const { answer, snapshotSchedule } = parameters;
+  try {
+    if (snapshotSchedule !== undefined) parseSchedule(snapshotSchedule);
+  } catch (error) {
+    throw invalid(toCsiError(error).message);
+  }
+  return { mirrors: count("mirrors"), writeQuorum: count("writeQuorum"), answer, snapshotSchedule };
 }
 
 /** The claim as `namespace/name`, which the provisioner sends with `--extra-create-metadata`. */

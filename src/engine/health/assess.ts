@@ -49,7 +49,13 @@ import { assessSigning } from "./signing.ts";
 import { slowParts } from "./slow-parts.ts";
 import { subscriberProblems } from "./subscribers.ts";
 import { unfinishedProblems } from "./unfinished.ts";
-import { VOLUME_PROBLEMS_MAX, volumeProblem, volumeProblems, volumesOf } from "./volumes.ts";
+import {
+  overdueSnapshotProblems,
+  VOLUME_PROBLEMS_MAX,
+  volumeProblem,
+  volumeProblems,
+  volumesOf,
+} from "./volumes.ts";
 import { assessZones } from "./zones.ts";
 
 const VOLUMES_MAX = 100;
@@ -91,7 +97,10 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
   const verdicts = {
     kv: degradedBy(assessKv(seen, of("kv")), unfinished?.kv),
     log,
-    volumes: degradedBy(assessVolumes(seen, volumes, of("volumes")), unfinished?.volumes),
+    volumes: degradedBy(assessVolumes(seen, volumes, of("volumes")), [
+      ...(unfinished?.volumes ?? []),
+      ...overdueSnapshotProblems(gathered.volumes ?? []),
+    ]),
     s3: degradedBy(assessS3(seen, s3, isS3Unknown, of("s3")), unfinished?.s3),
   };
   const problems = [

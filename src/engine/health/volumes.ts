@@ -4,7 +4,7 @@
 import type { VolumeAnswer } from "../admin/answers.ts";
 import { pluralized } from "../base/text.ts";
 import { DEFAULT_MIRRORS } from "../volume/map.ts";
-import type { ObservedVolume, Problem } from "./overview.ts";
+import { type ObservedVolume, type Problem, roughDuration } from "./overview.ts";
 
 /** More unhealthy volumes than this are counted, not named. */
 export const VOLUME_PROBLEMS_MAX = 5;
@@ -53,6 +53,34 @@ export function mirrorShortage(volume: CountedVolume): { text: string; fix: stri
     text: `${has}, and no number of mirrors is set for it`,
     fix: `run \`cairn volume set ${name} --mirrors ${DEFAULT_MIRRORS}\` to have more added, or name the number that is enough`,
   };
+}
+
+/** Says how late a scheduled snapshot is, and why. */
+export const overdueText = ({
+  lateMs,
+  reason,
+}: NonNullable<VolumeAnswer["overdueSnapshot"]>): string =>
+  `overdue by ${roughDuration(lateMs)}: ${reason}`;
+
+export function overdueSnapshotProblems(volumes: readonly VolumeAnswer[]): Problem[] {
+  const problems = volumes.flatMap(({ name, overdueSnapshot }) =>
+    overdueSnapshot == null
+      ? []
+      : {
+          ...volumeProblem(
+            `a scheduled snapshot of volume ${name} is overdue`,
+            `the scheduled snapshot of volume ${name} is ${overdueText(overdueSnapshot)}`,
+          ),
+          fix: `it is taken once that cause has ended; \`cairn volume snapshot list ${name}\` shows the space that snapshots hold, and \`cairn volume set ${name} --snapshot-schedule\` can keep fewer, or turn the schedule off`,
+        },
+  );
+  const moreCount = problems.length - VOLUME_PROBLEMS_MAX;
+  if (moreCount <= 0) return problems;
+  const more = `${pluralized(moreCount, "more volume")} with an overdue snapshot`;
+  return [
+    ...problems.slice(0, VOLUME_PROBLEMS_MAX),
+    volumeProblem("more snapshots are overdue", more),
+  ];
 }
 
 export function volumeProblems(

@@ -67,6 +67,19 @@ export class Finalizer {
     return { isFinalized, obstacle, release: RELEASE_FORMAT };
   }
 
+  /** Throws USAGE unless the cluster is finalized, which `feature` needs. */
+  *require(feature: string): Task {
+    if (this.status() === true) return;
+    // Another node may just have finalized it.
+    expectKind(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
+    if (this.parts.replica.chosen(isFinalized)) return;
+    throw new EngineError(
+      "USAGE",
+      `${feature} needs a finalized upgrade: upgrade every node, and run \`cairn node finalize\``,
+      { hint: "no node can go back to the previous release afterwards" },
+    );
+  }
+
   /** Finalizes the cluster. Throws NOT_READY if there is an obstacle. */
   *finalize(): Task<AnswerTo<"POST /finalize">> {
     const { isFinalized, obstacle, readers } = yield* this.survey();

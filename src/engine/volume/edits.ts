@@ -11,6 +11,7 @@ import {
 } from "../wire/volume-messages.ts";
 import { holdingAttachment, nextHolderOf, pruneBindings, withNextHolder } from "./access.ts";
 import { withClaim } from "./assignment/rules.ts";
+import { withSchedule } from "./layers/schedule.ts";
 import { treeOf, updateTree } from "./layers/tree.ts";
 import {
   checkAnswerMode,
@@ -37,6 +38,8 @@ export type MapSettings = {
   /** The name of the volume's claim, or null to end it. */
   readonly claim?: string | null | undefined;
   readonly claimOrigin?: string | null | undefined;
+  /** How often to take a snapshot and how many to keep, as `EVERY:KEEP`, or `off`. */
+  readonly snapshotSchedule?: string | undefined;
 };
 
 export type MapEdit =
@@ -59,7 +62,8 @@ export function applyMapEdit(map: VolumeMap, edit: MapEdit): VolumeMap {
   checkUnclaimed(map, edit);
   if (edit.kind === "set") {
     const planned = withQuorum(withWanted(map, edit.mirrors), edit.writeQuorum);
-    return withClaim(handedTo(withSettings(planned, edit), edit.heir), edit);
+    const scheduled = withSchedule(planned, edit.snapshotSchedule);
+    return withClaim(handedTo(withSettings(scheduled, edit), edit.heir), edit);
   }
   if (edit.kind === "plan") return map.plan === undefined ? withPlan(map, edit.mirrors) : map;
   if (edit.kind === "detach") return withoutHost(map, edit.host);

@@ -38,6 +38,8 @@ export type VolumeDraft = ClaimDraft & {
   readonly answer?: string | undefined;
   /** Whether only one host may write at a time, which is the default. */
   readonly exclusive?: boolean | undefined;
+  /** How often to take a snapshot and how many to keep, as `EVERY:KEEP`, or `off`. */
+  readonly snapshotSchedule?: string | undefined;
 };
 
 const invalid = (detail: string): EngineError => new EngineError("BAD_OPTION", detail);

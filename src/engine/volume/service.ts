@@ -21,7 +21,7 @@ import { tombstoneNames } from "./names.ts";
 import { mapRow } from "./stored-map.ts";
 
 /** The newest format of volume maps. A store is raised to a format by the first map that needs it. */
-const FORMAT = 4;
+const FORMAT = 5;
 const FORMAT_KEY = replicatedKeys.serviceFormat("volume");
 const ALL_MAPS = replicatedKeys.volumeMap("");
 const AFTER_ALL_MAPS = concatBytes(ALL_MAPS, Uint8Array.of(0xff));

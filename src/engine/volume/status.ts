@@ -5,7 +5,8 @@ import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import { type ExclusiveStatus, exclusiveStatus } from "./access.ts";
 import { type ClaimStatus, claimStatus } from "./assignment/rules.ts";
 import type { VolumeHost, VolumeLimits } from "./host.ts";
-import { isBackupSnapshot } from "./layers/identity.ts";
+import { isUsersSnapshot } from "./layers/identity.ts";
+import { scheduledSnapshots, scheduleText } from "./layers/schedule.ts";
 import { treeOf } from "./layers/tree.ts";
 import { cleanNodes } from "./map.ts";
 import type { Peer, ResyncFigures } from "./owner/peer.ts";
@@ -53,8 +54,13 @@ export type VolumeStatus = ClaimStatus & {
   readonly answer: string;
   /** Who may write to an exclusive volume, or null for any other volume. */
   readonly exclusive: ExclusiveStatus | null;
-  /** The number of snapshots, without those of running backups. */
+  /** The number of snapshots, without those of running backups and of the schedule. */
   readonly snapshotCount: number;
+  /** The snapshot schedule as `EVERY:KEEP`, or null if the volume has none. */
+  readonly snapshotSchedule: string | null;
+  readonly scheduledSnapshotCount: number;
+  /** How late the next scheduled snapshot is and why, or null unless its owner finds it overdue. */
+  readonly overdueSnapshot: { readonly lateMs: number; readonly reason: string } | null;
   /** The origin of a clone, as `VOLUME:SNAPSHOT`. */
   readonly origin: string | null;
   /** Set while a restore keeps clients out. Only a list or a status of the admin port reports this. */
@@ -79,6 +85,8 @@ export type TxnStatus = {
   readonly answered: boolean;
 };
 
+/** A scheduled snapshot is overdue once it is this late, which outlasts a takeover. */
+const OVERDUE_MS = 60_000;
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
 /** The part of a status from which a program decides whether it may take or delete the volume. */
@@ -87,7 +95,7 @@ export function storedStatus(
 ): ClaimStatus & Pick<VolumeStatus, "snapshotCount" | "origin"> {
   const { snapshots, origin } = treeOf(map);
   return {
-    snapshotCount: snapshots.filter((each) => !isBackupSnapshot(each)).length,
+    snapshotCount: snapshots.filter(isUsersSnapshot).length,
     origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
     ...claimStatus(map),
   };
@@ -113,6 +121,9 @@ export function mapStatus(
     answer,
     exclusive: map.exclusive === undefined ? null : exclusiveStatus(map.exclusive),
     ...storedStatus(map),
+    snapshotSchedule: map.schedule === undefined ? null : scheduleText(map.schedule),
+    scheduledSnapshotCount: scheduledSnapshots(map).length,
+    overdueSnapshot: null,
     isUnfinished: undefined,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },
@@ -177,6 +188,7 @@ export function ownerStatus(owner: OwnerState): VolumeStatus {
   return {
     ...judgedStatus(known, map, host, isWhole),
     allocatedBytes: owner.allocatedBytes(),
+    overdueSnapshot: overdueSnapshotOf(owner, known.reason),
     window: {
       ...known.window,
       bytes: window.bytes,
@@ -192,6 +204,16 @@ export function ownerStatus(owner: OwnerState): VolumeStatus {
     })),
     counters: { ...owner.counters },
   };
+}
+
+function overdueSnapshotOf(
+  { map, host, scheduling: { lastMs, obstacle } }: OwnerState,
+  suspension: string | null,
+): VolumeStatus["overdueSnapshot"] {
+  if (map.schedule === undefined || lastMs === null || obstacle === null) return null;
+  const lateMs = Math.floor(host.monotonicMs() - lastMs - map.schedule.everyMs);
+  if (lateMs < OVERDUE_MS) return null;
+  return { lateMs, reason: suspension === null ? obstacle : "the volume is suspended" };
 }
 
 function suspensionOf(owner: OwnerState): string | null {

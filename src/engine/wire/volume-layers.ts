@@ -90,7 +90,15 @@ const treeFields = {
   /** For a clone: the snapshot below its lowest layer. */
   origin: nullable(struct({ volume: u53, volumeName: name, snapshot: u53, snapshotName: name })),
 };
+const scheduleFields = {
+  /** The time between two scheduled snapshots. */
+  everyMs: u53,
+  /** How many of the newest scheduled snapshots stay. */
+  keep: u8,
+};
 
+export const scheduleField = struct(scheduleFields);
+export type SnapshotSchedule = Infer<typeof scheduleFields>;
 export const treeField = struct(treeFields);
 export type LayerTree = Infer<typeof treeFields>;
 export type Layer = Infer<typeof layerFields>;

@@ -25,6 +25,8 @@ import {
   blockField,
   type LayerTree,
   SNAPSHOTS_MAX,
+  type SnapshotSchedule,
+  scheduleField,
   stampField,
   treeField,
 } from "./volume-layers.ts";
@@ -175,17 +177,20 @@ export type ClaimState = Infer<typeof claimFields>;
 /**
  * A volume's replicated metadata. `exclusive` is set for an exclusive volume, and `tree` for one that
  * had a snapshot, grew or is a clone. `plan` is unset in a map from before 0.9.0.
- * `claim` is set for a volume to which only an assigned attachment may write.
+ * `claim` is set for a volume to which only an assigned attachment may write, and `schedule` for
+ * one whose owner takes snapshots by itself.
  */
 export type VolumeMap = Infer<typeof mapFields> & {
   readonly exclusive?: ExclusiveState | undefined;
   readonly tree?: LayerTree | undefined;
   readonly plan?: MirrorPlan | undefined;
   readonly claim?: ClaimState | undefined;
+  readonly schedule?: SnapshotSchedule | undefined;
 };
 
-/** Format 2 adds `exclusive`, format 3 `tree`, and format 4 `plan` and `claim`. */
-export function volumeMapFormat({ plan, claim, tree, exclusive }: VolumeMap): number {
+/** Format 2 adds `exclusive`, format 3 `tree`, format 4 `plan` and `claim`, and format 5 `schedule`. */
+export function volumeMapFormat({ schedule, plan, claim, tree, exclusive }: VolumeMap): number {
+  if (schedule !== undefined) return 5;
   if (plan !== undefined || claim !== undefined) return 4;
   if (tree !== undefined) return 3;
   return exclusive === undefined ? 1 : 2;
@@ -202,18 +207,19 @@ export const volumeMapField: Field<VolumeMap> = {
   write(to, value) {
     if (volumeMapFormat(value) > 1) to.u8(volumeMapFormat(value));
     plainMap.write(to, value);
-    if (volumeMapFormat(value) === 4) {
+    if (volumeMapFormat(value) >= 4) {
       anyAccess.write(to, value.exclusive ?? null);
       anyTree.write(to, value.tree ?? null);
       anyPlan.write(to, value.plan ?? null);
       anyClaim.write(to, value.claim ?? null);
+      if (value.schedule !== undefined) scheduleField.write(to, value.schedule);
     } else if (value.tree !== undefined) {
       anyAccess.write(to, value.exclusive ?? null);
       treeField.write(to, value.tree);
     } else if (value.exclusive !== undefined) access.write(to, value.exclusive);
   },
   read(from, what) {
-    if (![2, 3, 4].includes(from.peek() ?? 0)) return plainMap.read(from, what);
+    if (![2, 3, 4, 5].includes(from.peek() ?? 0)) return plainMap.read(from, what);
     const format = from.u8(what);
     const plain = plainMap.read(from, what);
     if (format === 2) return { ...plain, exclusive: access.read(from, what) };
@@ -221,7 +227,9 @@ export const volumeMapField: Field<VolumeMap> = {
     if (format === 3) return { ...plain, exclusive, tree: treeField.read(from, what) };
     const tree = anyTree.read(from, what) ?? undefined;
     const plan = anyPlan.read(from, what) ?? undefined;
-    return { ...plain, exclusive, tree, plan, claim: anyClaim.read(from, what) ?? undefined };
+    const claim = anyClaim.read(from, what) ?? undefined;
+    const full = { ...plain, exclusive, tree, plan, claim };
+    return format === 4 ? full : { ...full, schedule: scheduleField.read(from, what) };
   },
 };
 const map = volumeMapField;

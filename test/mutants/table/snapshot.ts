@@ -17,8 +17,54 @@ const byTestIn =
 const byTest = byTestIn("volume-snapshots");
 const byChangesTest = byTestIn("volume-changes");
 const bySpaceTest = byTestIn("volume-space");
+const byScheduleTest = byTestIn("volume-schedule");
 
 export const snapshotMutants: readonly Mutant[] = [
+  byScheduleTest("schedule-deletes-any", "never touches a user's", [
+    "layers/schedule",
+    "readySnapshots(map).filter(({ id }) => «isScheduledId(id)»)",
+    "id > 0",
+  ]),
+  byScheduleTest("schedule-forgets-its-last", "new owners keep the pace", [
+    "layers/scheduler",
+    "lastSnapshotAgeMs(map, host.timeMs())",
+    "null",
+  ]),
+  byScheduleTest("schedule-trusts-the-future", "owners that alternate", [
+    "layers/schedule",
+    "ageMs >= -AHEAD_MS_MAX",
+    "true",
+  ]),
+  byScheduleTest("schedule-fills-the-disk", "nearly full disk", [
+    "layers/scheduler",
+    "full !== undefined",
+    "false",
+  ]),
+  byScheduleTest("schedule-ignores-readers", "read without an export", [
+    "layers/scheduler",
+    "this.readMs.has(id)",
+    "false",
+  ]),
+  byScheduleTest("schedule-ignores-idle-readers", "export is open", [
+    "layers/snapshot-disk",
+    "isScheduledId(snapshot)",
+    "false",
+  ]),
+  byScheduleTest("new-owner-ignores-readers", "export is open", [
+    "layers/scheduler",
+    "host.monotonicMs() - startedMs < READ_HOLD_MS",
+    "false",
+  ]),
+  byScheduleTest("clone-stops-schedule", "with a clone stays", [
+    "layers/scheduler",
+    "clonesOf(node.maps(), map.id, id).length > 0",
+    "false",
+  ]),
+  {
+    name: "snapshot.schedule-before-finalize",
+    test: ["volume/schedule", "only after"],
+    edits: [["asksForSchedule(body)", "false"]],
+  },
   byTest("copy-beats-client", "beats the copy", ["layers/mover", "() => «isWanted(copy)»", "true"]),
   byTest("trim-before-flush", "is trimmed only after", [
     "layers/mover",

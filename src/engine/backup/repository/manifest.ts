@@ -23,6 +23,8 @@ export type SavedVolume = {
   readonly writeQuorum: number;
   readonly answer: string;
   readonly exclusive: boolean;
+  /** The volume's snapshot schedule as `EVERY:KEEP`, if it had one. */
+  readonly snapshotSchedule?: string | undefined;
   /** The volume's claim, if it had one. Its assignment is never saved. */
   readonly claim?: SavedClaim | undefined;
   /** Identifies the saved snapshot, from which the next backup requests changes. Null for an unused volume. */

@@ -16,6 +16,7 @@ import type { ClientCluster, ClientNode } from "../../client/cluster.ts";
 import { VolumeClient } from "../../client/volume.ts";
 import { makeDurableFolder } from "../../os/make-folder.ts";
 import { stateFolder } from "../../os/state-folder.ts";
+import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import { DEFAULT_MIRRORS } from "../../volume/map.ts";
 import { defaultQuorum } from "../../volume/quorums.ts";
 import {
@@ -60,6 +61,7 @@ export async function restoreVolume(
   await fill(blobs, saved, into, step);
   await restoreSettings(client, saved);
   await restoreClaim(client, saved);
+  await restoreSchedule(client, saved, into);
 }
 
 /**
@@ -136,6 +138,7 @@ export async function restoreVolumeLive(
       }),
   });
   await restoreClaim(client, saved);
+  await restoreSchedule(client, saved, into);
 }
 
 /** Whether a volume comes back as new. It may have been formatted and used before its data was saved. */
@@ -147,6 +150,24 @@ async function restoreClaim(client: VolumeClient, { name, claim }: SavedVolume):
   if (claim === undefined) return;
   const body = { claim: claim.name ?? undefined, claimOrigin: claim.origin };
   await client.request("POST /volumes/:name/set", { name, body });
+}
+
+/** Gives a complete volume its snapshot schedule back, unless the cluster's upgrade is not finalized. */
+async function restoreSchedule(
+  client: VolumeClient,
+  saved: SavedVolume,
+  into: Into,
+): Promise<void> {
+  const { name, snapshotSchedule } = saved;
+  if (snapshotSchedule === undefined) return;
+  // A node of 0.9.0 answers for the upgrade to its own release.
+  const { release, isFinalized } = await client.request("GET /finalize", {});
+  if (isFinalized && release >= RELEASE_FORMAT)
+    await client.request("POST /volumes/:name/set", { name, body: { snapshotSchedule } });
+  else
+    into.logLine(
+      `the volume ${name} is restored without its snapshot schedule: after \`cairn node finalize\`, run \`cairn volume set ${name} --snapshot-schedule ${snapshotSchedule}\``,
+    );
 }
 
 const wantedMirrorsOf = ({ mirrors, wantedMirrors = DEFAULT_MIRRORS }: SavedVolume): number =>

@@ -16,6 +16,7 @@ import { admitsWriter, resolveAlias, type VolumeCaller } from "../../volume/acce
 import { claimAdmits } from "../../volume/assignment/rules.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { lineageOf } from "../../volume/attach/lineage.ts";
+import type { Disk } from "../../volume/disk.ts";
 import { requestExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
 import { readySnapshots } from "../../volume/layers/tree.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
@@ -152,12 +153,12 @@ export class NbdExports {
     const { id, name } = served.map;
     if (this.isStopping) return STOPPING;
     if (served.isReadOnly) {
-      const disk =
+      const openDisk = (): Disk =>
         served.mirror === null
           ? snapshotDisk(node, id, served.snapshot)
           : mirrorDisk(node, () => node.mapOf(id) ?? served.map, served.mirror);
       const serve = (socket: ClientSocket): NbdClientHandler =>
-        this.session(socket, served, terms, () => disk);
+        this.session(socket, served, terms, openDisk);
       return { served, serve, cancel() {} };
     }
     const gateway = node.gatewayOf(served.map);

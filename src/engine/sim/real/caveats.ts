@@ -3,7 +3,10 @@
  * the image may lack (docs/reference/rehearsals.md).
  */
 import type { NodeId } from "../../base/ids.ts";
+import { isFinalized } from "../../paxos/cluster/finalized.ts";
+import { storedView } from "../../paxos/services/view.ts";
 import { versionsIn } from "../../store/versions.ts";
+import { allMaps } from "../../volume/service.ts";
 import type { Verb } from "../scenario/area.ts";
 import { NEEDS_ACCEPT_LOSS } from "../volume/operator-verbs.ts";
 import { recordLossAssumptions } from "./assumptions.ts";
@@ -65,6 +68,17 @@ const changesDataDisk: Caveat = (sim, { words: [, typed = "", action], id }) => 
   return [];
 };
 
+const maySetSchedule: Caveat = ({ paxos, world }) => {
+  const isEarly = paxos.nodeIds
+    .filter((id) => paxos.isUp(id) && !paxos.isCopying(id))
+    .map((id) => storedView(paxos.snapOf(id)))
+    .some(
+      (view) => !isFinalized(view) && allMaps(view).some(({ schedule }) => schedule !== undefined),
+    );
+  const text = "the real command refuses a snapshot schedule until `node finalize`";
+  return isEarly ? [world.trace.report("USAGE", text)] : [];
+};
+
 /** The caveat of each verb, by its name. */
 const CAVEATS: Readonly<Record<string, Caveat>> = {
   "log scrub": readsStandIns("log's entries"),
@@ -73,6 +87,9 @@ const CAVEATS: Readonly<Record<string, Caveat>> = {
   "node replace": discardsStore,
   "node remove": needsRoom,
   "volume add-mirror": needsRoom,
+  "volume create": maySetSchedule,
+  "volume clone": maySetSchedule,
+  "volume set": maySetSchedule,
   "data-disk": changesDataDisk,
   "lose-disk": (sim, { id }) => {
     recordLossAssumptions(sim, `node ${id}`, id);

@@ -128,7 +128,11 @@ const isWhole = (args: readonly string[], isStarted: boolean): boolean =>
   args.length === 0 && !isStarted;
 
 const STEP = { "--wait": "" };
-const SETTINGS = { "--answer MODE": "answer=$", "--write-quorum W": "write-quorum=$" };
+const SETTINGS = {
+  "--answer MODE": "answer=$",
+  "--write-quorum W": "write-quorum=$",
+  "--snapshot-schedule EVERY:KEEP": "snapshot-schedule=$",
+};
 
 const kv: readonly CommandMapping[] = [
   {

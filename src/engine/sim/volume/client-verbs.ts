@@ -119,10 +119,11 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "volume set",
     usages: [
-      "VOLUME [mirrors=3] [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST] [hand-to=HOST] [no-claim] [start]",
+      "VOLUME [mirrors=3] [answer=window|applied|durable] [write-quorum=2] [snapshot-schedule=EVERY:KEEP] [exclusive|shared] [admit=HOST] [hand-to=HOST] [no-claim] [start]",
     ],
     example: "volume set v answer=applied",
-    summary: "change the number of mirrors, the answer mode or the write quorum, or who may write",
+    summary:
+      "change the number of mirrors, the answer mode, the write quorum or the snapshot schedule, or who may write",
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
       const answer = words.has("answer")
@@ -140,6 +141,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
         exclusive,
         admit,
         heir: successor,
+        snapshotSchedule: words.key("snapshot-schedule") ?? undefined,
         claim: words.flag("no-claim") ? null : undefined,
       });
     },

@@ -33,7 +33,7 @@ import {
 
 export const VOLUME_USAGE = "[mirrors=3] [write-quorum=2] [answer=window|applied|durable]";
 
-const PLACEMENT_USAGE = `${VOLUME_USAGE} [on=a,b,c] [exclusive|shared] [--reuse-name] [start]`;
+const PLACEMENT_USAGE = `${VOLUME_USAGE} [on=a,b,c] [snapshot-schedule=EVERY:KEEP] [exclusive|shared] [--reuse-name] [start]`;
 
 export function readVolumeArgs(
   words: VerbArgs,
@@ -56,6 +56,7 @@ const placedDraftOf = (words: VerbArgs, size: string): VolumeDraft & { reusesNam
   reusesName: words.option("reuse-name"),
   ...readVolumeArgs(words, words.text("name"), size),
   on: words.key("on")?.split(","),
+  snapshotSchedule: words.key("snapshot-schedule") ?? undefined,
   exclusive: words.flag("exclusive") || !words.flag("shared"),
 });
 

@@ -6,6 +6,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { overdueText } from "../../health/volumes.ts";
 import type { Task } from "../../host/task.ts";
 import { assignmentText } from "../../volume/assignment/rules.ts";
 import type { VolumeDraft } from "../../volume/map.ts";
@@ -261,15 +262,17 @@ export class ScriptedVolumes {
     if (newest === undefined && this.isUnused(volume))
       return [`${map.name}: unused, mirrors on ${map.mirrors.map(({ node }) => node).join(" ")}`];
     if (newest === undefined) return [`${map.name}: no owner`];
-    const { name, state, epoch, owner, writeQuorum, answer, reason, window, mirrors } = ownerStatus(
-      newest.state,
-    );
+    const status = ownerStatus(newest.state);
+    const { name, state, epoch, owner, writeQuorum, answer, reason, window, mirrors } = status;
+    const { snapshotSchedule, overdueSnapshot } = status;
+    const overdue = overdueSnapshot === null ? "" : `, ${overdueText(overdueSnapshot)}`;
     const mirrorLine = (mirror: MirrorStatus): string =>
       `  ${mirror.node}: ${mirror.state}, prefix ${mirror.prefix}${mirror.reason === null ? "" : ` (${mirror.reason})`}`;
     return [
       `${name}: ${state}, epoch ${epoch}, owner ${owner}, write quorum ${writeQuorum}, answer ${answer}, ${window.count} in the window`,
       ...(reason === null ? [] : [`  ${reason}`]),
       ...(newest.state.map.claim === undefined ? [] : [`  ${assignmentText(newest.state.map)}`]),
+      ...(snapshotSchedule === null ? [] : [`  snapshot schedule ${snapshotSchedule}${overdue}`]),
       ...mirrors.map(mirrorLine),
     ];
   }

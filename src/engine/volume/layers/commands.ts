@@ -16,7 +16,6 @@ import {
 } from "../../wire/volume-messages.ts";
 import { volumeFailed } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
-import type { Owner } from "../owner/owner.ts";
 import type { OwnerState } from "../owner/state.ts";
 import type { BlockRange, Extent } from "../runs.ts";
 import { laterStamp } from "../stamp.ts";
@@ -24,9 +23,11 @@ import {
   commitTree,
   completeSnapshot,
   flushAll,
+  type OwnerParts,
   requireReply,
   suspendedError,
 } from "./changing.ts";
+import type { LayerCleanup } from "./cleanup.ts";
 import { descendsFrom, isCloneBaseIntact, wasRecovered } from "./descent.ts";
 import { isBackupSnapshot } from "./identity.ts";
 import type { LayerRef } from "./locate.ts";
@@ -58,6 +59,12 @@ export type LayerCommand =
       readonly since: DiffBase | null;
     } & BlockRange);
 
+/** The parts of a volume's owner that carry out these commands. */
+export type LayerOwner = OwnerParts & {
+  readonly cleanup: LayerCleanup;
+  readonly scheduler: { noteRead(id: number): void };
+};
+
 /** How long to wait for the owner to notice that a client has just disconnected. */
 const LEAVE_MS = 500;
 
@@ -67,7 +74,7 @@ const SURPLUS_MAX = 8;
 export type UniqueBlocks = { readonly blocks: number; readonly next: number };
 
 /** Runs a snapshot command. Throws NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, or the retryable VOLUME_SUSPENDED. */
-export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<object> {
+export function* runLayerCommand(owner: LayerOwner, command: LayerCommand): Task<object> {
   if (owner.state.phase !== "active") throw suspendedError("it has no active owner yet");
   if (command.kind === "extents") return { extents: yield* extents(owner, command) };
   if (command.kind === "held") return yield* countHeld(owner, command.id, command.first);
@@ -86,7 +93,7 @@ export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<obje
   return {};
 }
 
-function readySnapshot({ state: { map } }: Owner, id: number): Snapshot {
+function readySnapshot({ state: { map } }: LayerOwner, id: number): Snapshot {
   const found = snapshotOf(map, id);
   if (found?.isReady === true) return found;
   throw new EngineError("NOT_FOUND", `the snapshot of ${map.name} was deleted`);
@@ -104,7 +111,7 @@ function hasPlaceFor(name: string, { map, node }: OwnerState): boolean {
 }
 
 /** Takes a snapshot without pausing clients. Their writes go to the old head until the owner learns of the new one. */
-function* takeSnapshot(owner: Owner, id: number, name: string): Task {
+function* takeSnapshot(owner: LayerOwner, id: number, name: string): Task {
   const { state } = owner;
   yield* commitTree(owner, (tree, stamp) => {
     const { map, host } = state;
@@ -125,7 +132,7 @@ function* takeSnapshot(owner: Owner, id: number, name: string): Task {
   yield* completeSnapshot(owner, id);
 }
 
-function* forget(owner: Owner, id: number): Task {
+function* forget(owner: LayerOwner, id: number): Task {
   const { state } = owner;
   yield* commitTree(owner, (tree) => {
     const { map, node, host } = state;
@@ -144,10 +151,11 @@ function* forget(owner: Owner, id: number): Task {
   });
 }
 
-function* rollBack(owner: Owner, id: number, branch: number): Task {
+function* rollBack(owner: LayerOwner, id: number, branch: number): Task {
   const { state, gateways } = owner;
   if (treeOf(state.map).spent.includes(branch)) return;
   const { name } = readySnapshot(owner, id);
+  owner.scheduler.noteRead(id);
   const untilMs = state.host.monotonicMs() + LEAVE_MS;
   while (state.shares.size > 0 && state.host.monotonicMs() < untilMs)
     yield* sleep(state.host, state.host.limits.tickMs, "layers");
@@ -175,7 +183,7 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
 }
 
 /** Counts, in one region, the data blocks that deleting a snapshot would free. */
-function* countHeld(owner: Owner, id: number, from: number): Task<UniqueBlocks> {
+function* countHeld(owner: LayerOwner, id: number, from: number): Task<UniqueBlocks> {
   const { views, state } = owner;
   const tree = treeOf(state.map);
   const { layer: top, sizeBytes } = readySnapshot(owner, id);
@@ -194,12 +202,14 @@ function* countHeld(owner: Owner, id: number, from: number): Task<UniqueBlocks> 
 }
 
 function* extents(
-  owner: Owner,
+  owner: LayerOwner,
   { snapshot, since, first, count }: Extract<LayerCommand, { kind: "extents" }>,
 ): Task<readonly Extent[]> {
   const { views, state } = owner;
   const tree = treeOf(state.map);
   const shown = snapshot === 0 ? null : readySnapshot(owner, snapshot);
+  owner.scheduler.noteRead(snapshot);
+  if (typeof since === "number") owner.scheduler.noteRead(since);
   const chain = chainOf(tree, shown?.layer ?? tree.head);
   const range = { first, count };
   if (since === null) return requireReply(yield* views.extentsThrough(chain, range));
@@ -224,7 +234,7 @@ const difference = (a: readonly LayerRef[], b: readonly LayerRef[]): LayerRef[] 
 
 export function answerSnapshotRead(
   host: VolumeHost,
-  owner: Owner | undefined,
+  owner: LayerOwner | undefined,
   from: NodeId,
   { call, snapshot, first, count }: VolumeMessageOf<"volume.snapshot-read">,
 ): void {
@@ -240,6 +250,7 @@ export function answerSnapshotRead(
     reply(NO_BODY);
     return;
   }
+  owner.scheduler.noteRead(snapshot);
   const data = new Uint8Array(count * BLOCK_BYTES);
   const reading = owner.views.readThrough(chainOf(treeOf(map), found.layer), range, data, 0);
   tasks.run(reading, (error) => reply(error === null ? data : NO_BODY));

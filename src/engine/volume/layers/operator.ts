@@ -14,7 +14,7 @@ import { commandOwner, findMap, OWNER_CALL_MS, tryOwnerCommand } from "../operat
 import type { UniqueBlocks } from "./commands.ts";
 import { changeTokenOf } from "./descent.ts";
 import { type FlattenProgress, noRoomError } from "./flatten.ts";
-import { isBackupSnapshot } from "./identity.ts";
+import { isBackupSnapshot, isScheduledId } from "./identity.ts";
 import { lineageLength } from "./snapshot-disk.ts";
 import {
   clonesOf,
@@ -43,6 +43,8 @@ export type SnapshotStatus = {
   readonly clones: readonly string[];
   /** A token for this point in the volume's history. It stays valid after the snapshot is deleted. */
   readonly mark: string;
+  /** Whether the volume's schedule took the snapshot, and so may delete it. */
+  readonly isScheduled: boolean;
 };
 export type SnapshotList = {
   readonly snapshots: readonly SnapshotStatus[];
@@ -63,6 +65,7 @@ function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): Snapsho
     heldBytes: null,
     clones: clonesOf(node.maps(), map.id, id),
     mark: changeTokenOf(snapshot),
+    isScheduled: isScheduledId(id),
   };
 }
 

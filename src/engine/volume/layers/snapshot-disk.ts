@@ -11,6 +11,10 @@ import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
 import type { BlockRange, Extent } from "../runs.ts";
 import type { SnapshotPoint } from "./descent.ts";
+import { isScheduledId } from "./identity.ts";
+
+/** How often an open export of a scheduled snapshot tells the owner that it still has a reader. */
+const KEEP_OPEN_MS = 5_000;
 
 export type SnapshotReader = {
   readonly host: VolumeHost;
@@ -103,7 +107,7 @@ export function* requestExtents(
   return null;
 }
 
-/** The read-only export `VOLUME:SNAPSHOT`. */
+/** The read-only export `VOLUME:SNAPSHOT`. Until it is closed, no schedule deletes the snapshot. */
 export function snapshotDisk(node: SnapshotReader, volume: number, snapshot: number): Disk {
   const tasks = new TaskScope();
   const { host } = node;
@@ -115,6 +119,13 @@ export function snapshotDisk(node: SnapshotReader, volume: number, snapshot: num
       if (result || host.limits.onOutage === "error" || host.monotonicMs() < untilMs) return result;
     }
   }
+  function* keepOpen(): Task {
+    for (;;) {
+      yield* requestExtents(node, { volume, snapshot, range: { first: 0, count: 1 } });
+      yield* sleep(host, KEEP_OPEN_MS, "snapshot");
+    }
+  }
+  if (isScheduledId(snapshot)) tasks.run(keepOpen());
   return {
     read: (range, target, at, done) =>
       tasks.run(

@@ -17,7 +17,7 @@ import {
 } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { earlierStamp, NO_STAMP, type Stamp } from "../stamp.ts";
-import { isBackupId, isBackupSnapshot } from "./identity.ts";
+import { isBackupId, isBackupSnapshot, isScheduledId } from "./identity.ts";
 
 export type LayerChain = readonly [Layer, ...Layer[]];
 
@@ -102,9 +102,11 @@ function checkTree(tree: LayerTree): void {
 
 /**
  * Remembers a snapshot or rollback ID as used, so that a retried command has no effect. Half of the
- * list is reserved for backups, since the next backup needs the last one's ID.
+ * list is reserved for backups, since the next backup needs the last one's ID. A schedule repeats
+ * no command, and its IDs would push out all others.
  */
 export function withUsedId(tree: LayerTree, id: number): LayerTree {
+  if (isScheduledId(id)) return tree;
   const spent = [...tree.spent, id];
   if (spent.length <= SPENT_IDS_MAX) return { ...tree, spent };
   const dropsBackup = spent.filter(isBackupId).length > SPENT_IDS_MAX / 2;

@@ -12,7 +12,8 @@ import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { detachedHosts } from "../access.ts";
 import { assignmentText, mayDelete, newClaim } from "../assignment/rules.ts";
 import { applyMapEdit, type MapEdit } from "../edits.ts";
-import { isBackupSnapshot } from "../layers/identity.ts";
+import { isUsersSnapshot } from "../layers/identity.ts";
+import { withSchedule } from "../layers/schedule.ts";
 import { clonesOf, treeOf } from "../layers/tree.ts";
 import { checkMember, cleanNodes, newMap, type VolumeDraft, wasActivated } from "../map.ts";
 import { clearClientRecords, isRetired, mayHaveClients } from "../names.ts";
@@ -74,7 +75,8 @@ export function* createVolume(
   const presences = yield* node.releases.surveyForChange(timeoutMs);
   const { places } = host.layout();
   const first = newMap(host.random(), draft, rankForMirrors({ maps, presences, places }));
-  const map = placed({ ...first, tree: draft.tree, claim }, draft, maps, presences);
+  const scheduled = withSchedule(first, draft.snapshotSchedule);
+  const map = placed({ ...scheduled, tree: draft.tree, claim }, draft, maps, presences);
   const { name } = map;
   const exists = new EngineError("VOLUME_EXISTS", `a volume named ${name} exists already`);
   if (restore !== undefined && before && (yield* isUnfinished(node, before)))
@@ -146,7 +148,7 @@ export function* deleteVolume(
       "VOLUME_CONFLICT",
       `${name} has clones; flatten or delete them first: ${clones.join(", ")}`,
     );
-  if (!snapshots.every(isBackupSnapshot) && !withSnapshots)
+  if (snapshots.some(isUsersSnapshot) && !withSnapshots)
     throw new EngineError(
       "VOLUME_CONFLICT",
       `${name} has snapshots; delete them first, or add --snapshots to delete them too`,

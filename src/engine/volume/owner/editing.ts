@@ -117,6 +117,8 @@ function textOf(edit: MapEdit, { answer, exclusive, writeQuorum }: VolumeMap): s
   if (edit.kind === "detach") return `detached ${edit.host}`;
   if (edit.kind === "plan") return "records how many mirrors it wants";
   if (edit.kind === "resize") return `grew to ${edit.sizeBytes} bytes`;
+  if (edit.kind === "set" && edit.snapshotSchedule !== undefined)
+    return `snapshot schedule ${edit.snapshotSchedule}`;
   if (edit.kind === "set")
     return `answer mode ${answer}, write quorum ${writeQuorum}${exclusive ? ", exclusive" : ""}`;
   const done = edit.kind === "remove" ? "removed the mirror" : "added a mirror";

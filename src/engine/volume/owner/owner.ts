@@ -19,6 +19,7 @@ import type { Task } from "../../host/task.ts";
 import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Client, Disk, IoDone } from "../disk.ts";
 import { LayerCleanup } from "../layers/cleanup.ts";
+import { SnapshotScheduler } from "../layers/scheduler.ts";
 import { LayerViews } from "../layers/views.ts";
 import { Gateways } from "./clients/gateways.ts";
 import { isFlushUnrecorded } from "./flush-record.ts";
@@ -49,6 +50,7 @@ export class Owner {
   readonly writes: OwnerWrites;
   readonly cleanup: LayerCleanup;
   readonly answers: PendingReplies;
+  readonly scheduler: SnapshotScheduler = new SnapshotScheduler(this);
   private readonly changes: MapChanges;
   private readonly pacing: SlowMirrorDetector;
   private readonly thinLinks: SlowLinkDetector;
@@ -159,6 +161,7 @@ export class Owner {
     this.cleanup.wake();
     this.spreading.tick(nowMs);
     this.growing.tick(nowMs);
+    this.scheduler.tick(nowMs);
     if (this.isAtRest(nowMs)) {
       this.gateways.sessions.pumpHeld();
       return;

@@ -87,6 +87,11 @@ export class OwnerState {
   leaseUntilMs = 0;
   /** Since when `isServing` has been false, or null while the volume serves. */
   suspendedMs: number | null = null;
+  /** When the last scheduled snapshot was taken, on the monotonic clock, and what holds up the next. */
+  readonly scheduling: { lastMs: number | null; obstacle: string | null } = {
+    lastMs: null,
+    obstacle: null,
+  };
   isStopping = false; // the node is shutting down
   private readonly firstAttempt: number; // the random base of each `Peer.attempt`
 

@@ -48,7 +48,7 @@ type Parts = {
 };
 
 const freeBytesOfPeer = (peer: Peer): number => peer.roomBytes;
-const isNearlyFull = (roomBytes: number, { windowBytes }: VolumeLimits): boolean =>
+export const isNearlyFull = (roomBytes: number, { windowBytes }: VolumeLimits): boolean =>
   roomBytes < 4 * windowBytes;
 
 /** How many send windows clients may write ahead of a flush quorum, which is a few seconds of its work. */
