@@ -73,14 +73,6 @@ describe("every command", () => {
     });
 });
 
-test("the manual has at most 28,000 words", () => {
-  const countWords = (folder: string): number =>
-    pages
-      .filter(({ path }) => dirname(path) === folder && !generated.has(path))
-      .flatMap(({ text }) => text.split(/\s+/)).length;
-  expect(countWords("docs")).toBeLessThanOrEqual(28_000);
-});
-
 test("the manual has at most 24 topics", () => {
   const topics = pages.filter(({ path }) => dirname(path) === "docs" && !generated.has(path));
   expect(topics.length).toBeLessThanOrEqual(24);
