@@ -3,10 +3,7 @@
  * the image may lack (docs/reference/rehearsals.md).
  */
 import type { NodeId } from "../../base/ids.ts";
-import { isFinalized } from "../../paxos/cluster/finalized.ts";
-import { storedView } from "../../paxos/services/view.ts";
 import { versionsIn } from "../../store/versions.ts";
-import { allMaps } from "../../volume/service.ts";
 import type { Verb } from "../scenario/area.ts";
 import { NEEDS_ACCEPT_LOSS } from "../volume/operator-verbs.ts";
 import { recordLossAssumptions } from "./assumptions.ts";
@@ -68,13 +65,10 @@ const changesDataDisk: Caveat = (sim, { words: [, typed = "", action], id }) => 
   return [];
 };
 
-const maySetSchedule: Caveat = ({ paxos, world }) => {
-  const isEarly = paxos.nodeIds
-    .filter((id) => paxos.isUp(id) && !paxos.isCopying(id))
-    .map((id) => storedView(paxos.snapOf(id)))
-    .some(
-      (view) => !isFinalized(view) && allMaps(view).some(({ schedule }) => schedule !== undefined),
-    );
+const maySetSchedule: Caveat = ({ paxos, world, operations, volumes: { scenario } }) => {
+  const isEarly =
+    scenario.volumes.values().some((each) => scenario.mapOf(each).schedule !== undefined) &&
+    !paxos.nodeIds.some((id) => operations.nodeAt(id)?.finalizer.status() === true);
   const text = "the real command refuses a snapshot schedule until `node finalize`";
   return isEarly ? [world.trace.report("USAGE", text)] : [];
 };
