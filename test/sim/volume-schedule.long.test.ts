@@ -143,6 +143,20 @@ test("a volume at its limit of snapshots says so, and goes on once one is delete
   expect([names().length, names().includes(first), overdue()]).toEqual([1, false, null]);
 });
 
+test("a schedule that outruns the merges leaves layers to others, and goes on after those", () => {
+  const { on, hold, owner, names, seen, pass, overdue, first } = scheduled("1m:1");
+  const release = hold(owner().cleanup.mover, "settle");
+  for (let at = 0; at < 190; at++) {
+    on("mine", takeSnapshot);
+    on("mine", deleteSnapshot);
+  }
+  pass(2.1 * MINUTE_MS);
+  expect([names(), overdue()?.reason]).toEqual([[first], expect.stringContaining("given back")]);
+  release();
+  pass(20_000);
+  expect([seen.size, overdue()]).toEqual([2, null]);
+});
+
 test("a snapshot with a clone stays while the schedule goes on, and goes after the clone", () => {
   const { on, clone, names, seen, pass, first } = scheduled("1m:1");
   clone(first);
