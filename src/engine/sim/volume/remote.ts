@@ -12,6 +12,7 @@ import {
 } from "../../volume/attach/evidence.ts";
 import { FailoverGateway, type JoinOutcome } from "../../volume/attach/failover.ts";
 import type { ExportLink, LinkHooks } from "../../volume/attach/finder.ts";
+import { VOLUME_TAKEN } from "../../volume/attach/resume.ts";
 import type { Roster } from "../../volume/attach/roster.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
 import type { IoDone } from "../../volume/disk.ts";
@@ -46,6 +47,7 @@ type Client = WriterHistory & {
   evidence: Evidence | null;
   /** Whether any of the client's writes was acknowledged. */
   hasWritten: boolean;
+  hasFailed: boolean;
 };
 
 export class RemoteClient {
@@ -118,8 +120,11 @@ export class RemoteClient {
       const done: IoDone = (error) => {
         client.open.delete(sending);
         if (client !== this.client) return;
-        const isKeptOut = error === "EPERM" && map.exclusive !== undefined && !client.hasWritten;
+        const mayBeKeptOut = map.exclusive !== undefined && !client.hasWritten;
+        const isKeptOut = error === "EPERM" && mayBeKeptOut;
         if (error === null) judge();
+        // Another attachment has taken the volume first. The client notices that, and ends.
+        else if (mayBeKeptOut && this.failover.failure === VOLUME_TAKEN) client.hasFailed = true;
         else if (error !== "ENOSPC" && !isKeptOut)
           report(`V16 a ${request.kind} through attach fails: ${this.failover.failure ?? error}`);
       };
@@ -187,6 +192,7 @@ export class RemoteClient {
       open: new Set(),
       evidence: null,
       hasWritten: false,
+      hasFailed: false,
     };
     const { rng, report } = this.options;
     this.join(client, nextChance(rng, 0.6), (why) => report(`V16 attach is refused: ${why}`));
@@ -217,6 +223,7 @@ export class RemoteClient {
 
   /** The client's machine runs after each event of the world. */
   private step(): null {
+    if (this.client?.hasFailed) this.restart();
     const { client } = this;
     const { world, limits } = this.options.cluster;
     for (const link of [...this.links]) link.deliver();

@@ -23,7 +23,7 @@ import {
 } from "./finder.ts";
 import { hasLostWrites, isSameVolume } from "./lineage.ts";
 import { isReplay, RequestTracker, type TrackedRequest } from "./requests.ts";
-import { judgeResume, readsFor, standingSamples } from "./resume.ts";
+import { judgeResume, readsFor, standingSamples, VOLUME_TAKEN } from "./resume.ts";
 import { type BlockSample, BlockSamples, matchesSample } from "./samples.ts";
 
 /** The cap on the timeout for a silent node. The timeout starts at one lease, and grows on a slow volume. */
@@ -219,6 +219,11 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
       this.giveUp(REPLACED);
       return;
     }
+    // The clients have cached blocks that another host may overwrite, so even a read could be wrong.
+    if (link.isReadOnly && this.offer?.isReadOnly === false) {
+      this.giveUp(VOLUME_TAKEN);
+      return;
+    }
     if (!isSame) this.deps.notify("moves", `${REPLACED}; new clients get it as it is now`);
     this.identity = identity ?? this.identity;
     this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
@@ -287,11 +292,9 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     this.probe = this.finder.measure((offer) => {
       this.probe = null;
       if (this.recorder?.learnsHold(offer?.lineage ?? null, false)) this.record();
-      const hasWriter = this.connections.values().some(({ hasWritten }) => hasWritten);
       const isFreed = this.link?.isReadOnly === true && offer?.isReadOnly === false;
       if ((offer?.sizeBytes ?? 0) > (this.link?.sizeBytes ?? 0)) this.drop("the volume has grown");
-      // A detached writer has a stale cache, so a new client must not restore its write access.
-      else if (isFreed && !hasWriter && joining.length > 0) this.drop("this host may write now");
+      else if (isFreed && joining.length > 0) this.drop("this host may write now");
       else this.admit(joining);
     });
   }

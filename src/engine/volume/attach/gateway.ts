@@ -209,11 +209,20 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     if (connection === undefined) return;
     if (message.kind === "volume.client-detached") connection.disconnect();
     else if (message.kind === "volume.client-check") this.check(connection);
-    else if (message.kind === "volume.client-joined" && connection.state === "joining") {
+    else if (message.kind === "volume.client-joined") this.onJoined(connection, message.isReadOnly);
+  }
+
+  /** Handles the owner's verdict on a connection, which it repeats on each new stream. */
+  private onJoined(connection: Connection, isReadOnly: boolean): void {
+    if (connection.state === "joining") {
       connection.state = "open";
-      connection.isReadOnly = message.isReadOnly;
+      connection.isReadOnly = isReadOnly;
       this.node.attachments.began(this.volume);
+      return;
     }
+    // The owner closes a connection that loses the volume, but could not reach this node at that time.
+    const hadVolume = connection.isPlain ? connection.isWriter : !connection.isReadOnly;
+    if (isReadOnly && hadVolume) connection.disconnect();
   }
 
   /** Fails overdue requests with EIO, except resent writes. Those that the owner has started time out there first. */

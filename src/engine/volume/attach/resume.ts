@@ -16,6 +16,7 @@ import { hasLostWrites, isSameVolume } from "./lineage.ts";
 import { type BlockSample, matchesSample } from "./samples.ts";
 
 const BLOCK_SECTORS = BLOCK_BYTES / DEVICE_SECTOR_BYTES;
+export const VOLUME_TAKEN = "the volume was taken from this host, and another may have written";
 const AGAIN = "unmount it, attach it again";
 const HINTS = {
   unproved: `${AGAIN}, and check its file system`,
@@ -116,8 +117,7 @@ export function judgeResume(
   if (!isSameVolume(lineage.identity, evidence.identity))
     return refusal("replaced", "the volume was restored, rolled back or created again");
   const hasLostHold = evidence.wasHolder && !lineage.isHolder && lineage.isExclusive;
-  if (hasLostHold || (isReadOnly && !evidence.isReadOnly))
-    return refusal("taken", "the volume was taken from this host, and another may have written");
+  if (hasLostHold || (isReadOnly && !evidence.isReadOnly)) return refusal("taken", VOLUME_TAKEN);
   if (newest === undefined) return { kind: "retry", why: "it cannot read the last writes back" };
   if (evidence.flushed !== null && hasLostWrites(lineage, evidence.flushed, newest))
     return refusal("lost", "the volume has lost flushed writes");
