@@ -139,6 +139,7 @@ helmTest(
     ]);
     expect(rights.filter(({ role }) => role === "cairn-csi-node")).toMatchObject([
       { resources: ["nodes"], verbs: ["get"] },
+      { resources: ["namespaces"], resourceNames: ["kube-system"], verbs: ["get"] },
     ]);
   },
 );

@@ -1,7 +1,7 @@
 /** The answers of the CSI controller to bad input, to repeated requests, and in an outage. */
 import { expect, test } from "bun:test";
 import { answerCsiCall, csiMethodOf } from "../../src/engine/csi/messages.ts";
-import { claim, FILE_SYSTEM, MIB, nodeObject } from "./requests.ts";
+import { claim, FILE_SYSTEM, MIB, nodeObject, shown, TAINTED } from "./requests.ts";
 import { CsiWorld, FAULTS, use } from "./world.ts";
 
 const create = (world: CsiWorld, request: object) =>
@@ -205,7 +205,11 @@ test("a volume is not deleted while it has a snapshot, or a live machine has it"
   await world.ok("controller", "DeleteSnapshot", { snapshotId: "db:monday" });
   await world.mount("m1", use("db"));
   expect(await remove()).toEqual({ code, message: expect.stringContaining("in use on m1") });
-  world.nodeReply = { status: 200, body: nodeObject("Unknown"), nowMs: 360_000 };
+  world.nodeReply = shown(TAINTED);
+  expect(await remove()).toEqual({ code, message: expect.stringContaining("not deleted yet") });
+  [world.nodeReply, world.machines.m1.isCutOff] = [shown(nodeObject("Unknown")), true];
+  expect(await remove()).toEqual({ code, message: expect.stringContaining("in use on m1") });
+  world.nodeReply = shown(TAINTED);
   expect([(await remove()).code, (await remove()).code]).toEqual(["OK", "OK"]);
   expect(world.cluster.volumes.size).toBe(0);
 });

@@ -12,7 +12,7 @@ import { presentMounts } from "../../src/engine/os/mounts.ts";
 import { eventually, until } from "../cluster/eventually.ts";
 import { TlsCluster } from "../node/tls/cluster.ts";
 import { callSocket, memoryMibOf, PluginProcess, sendBody } from "./plugin-process.ts";
-import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS } from "./requests.ts";
+import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS, shown, TAINTED } from "./requests.ts";
 
 setDefaultTimeout(240_000);
 
@@ -21,6 +21,7 @@ const hasTools = process.getuid?.() === 0 && Bun.which("nbdfuse") !== null;
 describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
   const stack = new AsyncDisposableStack();
   const nodes = new Map([["m1", nodeObject("True")]]);
+  let site = "6f1c1e0a-52f3-4a5e-9d57-0c8f3b7a1d42";
   let live: TlsCluster;
   let env: Record<string, string | undefined>;
   let controller: PluginProcess;
@@ -74,10 +75,11 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     writeFileSync(at("account", "ca.crt"), authorityBundleOf(seeds));
     writeFileSync(at("account", "token"), "pod-token\n");
     const fetch = ({ url, headers }: Request): Response => {
-      const name = new URL(url).pathname.replace("/api/v1/nodes/", "");
+      const [kind, name = ""] = new URL(url).pathname.split("/").slice(-2);
       if (headers.get("authorization") !== "Bearer pod-token")
         return Response.json({}, { status: 401 });
-      if (nodes.has(name)) return Response.json(nodes.get(name));
+      if (kind === "namespaces") return Response.json({ metadata: { name, uid: site } });
+      if (nodes.has(name)) return Response.json(shown(nodes.get(name)!)(name).body);
       return Response.json({ kind: "Status", details: { name } }, { status: 404 });
     };
     const tls = { cert: pem, key: pem };
@@ -162,7 +164,7 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     expect([ownMounts(), readdirSync(at("m1"))]).toEqual([[], ["plugin.lock"]]);
   });
 
-  test("raw blocks are cloned into a larger claim, and move only off a Node that is gone", async () => {
+  test("raw blocks are cloned into a larger claim, and move only off a Node that is given up", async () => {
     const [first, moved] = [use("pvc-raw", RAW_BLOCKS), use("pvc-raw", RAW_BLOCKS, "m2")];
     const write = async (path: string, text: string): Promise<void> => {
       await using file = await open(path, "r+");
@@ -179,7 +181,10 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     );
     expect((await controller.call("DeleteVolume", first)).code).toBe("FAILED_PRECONDITION");
     nodes.delete("m1");
+    expect((await m2.call("NodeStageVolume", moved)).message).toStartWith("m1 is still connected");
+    nodes.set("m1", TAINTED);
     await mount(m2, moved);
+    expect(() => readFileSync(first.path)).toThrow("EIO");
     await expect(write(first.path, "too late")).rejects.toThrow();
     await unmount(m1, first);
 
@@ -197,6 +202,29 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
       [],
       expect.not.stringContaining("pvc-"),
     ]);
+  });
+
+  test("a second Kubernetes gets a volume only by a transfer, once the first has let go", async () => {
+    const [db, taken] = [use("pvc-site"), use("pvc-site", FILE_SYSTEM, "other")];
+    await controller.ok("CreateVolume", claim("pvc-site"));
+    await mount(m1, db);
+    writeFileSync(join(db.path, "file"), "monday", { flush: true });
+    const [first, second] = [site, "00000000-0000-4000-8000-000000000002"];
+    site = second;
+    const other = await startNode("other").reports("ready");
+    const { code, message } = await other.call("NodeStageVolume", taken);
+    site = first;
+    expect(code).toBe("FAILED_PRECONDITION");
+    const line = /`cairn (.*)`/.exec(message!)![1]!.split(" ");
+    await expect(live.ok(...line)).rejects.toThrow("pvc-site is in use on m1");
+    await unmount(m1, db);
+    expect(await live.ok(...line)).toContain(`pvc-site belongs to ${second}`);
+    await mount(other, taken);
+    expect(readFileSync(join(taken.path, "file"), "utf8")).toBe("monday");
+    await unmount(other, taken);
+    expect((await controller.call("DeleteVolume", db)).code).toBe("FAILED_PRECONDITION");
+    expect(await live.ok("volume", "status", "pvc-site")).toContain(`the Kubernetes ${second}`);
+    await live.ok("volume", "delete", "pvc-site", "--yes");
   });
 
   test("a volume's process gives back the memory of a burst of writes", async () => {

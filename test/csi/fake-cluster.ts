@@ -1,12 +1,14 @@
 /** The volume routes over volumes in memory, with the cluster's own rules for assignments. */
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
+import { connectionIdOf } from "../../src/engine/sim/volume/attached.ts";
 import {
   asFormatted,
   claimStatus,
   mayDelete,
   newClaim,
   withAssignment,
+  withClaim,
 } from "../../src/engine/volume/assignment/rules.ts";
 import { withSchedule } from "../../src/engine/volume/layers/schedule.ts";
 import { newMap } from "../../src/engine/volume/map.ts";
@@ -33,6 +35,9 @@ export class FakeCluster {
   volumesMax = 256;
   /** Whether the mirrors have room for the copy that flattens a clone. */
   hasRoom = true;
+  state = "ok";
+  /** For each machine, the attachments that are connected to a volume. */
+  readonly connected = new Set<(volume: string) => string[]>();
 
   volume(name: string): FakeVolume {
     const found = this.volumes.get(name);
@@ -42,9 +47,13 @@ export class FakeCluster {
 
   status(name: string): Json {
     const { map, snapshots, parent } = this.volume(name);
+    const clients = [...this.connected].flatMap((attachments) =>
+      attachments(name).map((each) => ({ id: connectionIdOf(each, 1) })),
+    );
     const snapshotCount = [...snapshots.values()].filter((each) => !each.isScheduled).length;
     const counts = { sizeBytes: map.sizeBytes, snapshotCount };
-    return { name, ...counts, origin: parent && "a snapshot", ...claimStatus(map) };
+    const origin = parent && "a snapshot";
+    return { name, ...counts, origin, state: this.state, clients, ...claimStatus(map) };
   }
 
   answer(route: string, { name, snapshot, body, query }: Json): Json {
@@ -64,6 +73,9 @@ export class FakeCluster {
       case "POST /assign":
         volume.map = withAssignment(map, body, NO_STAMP);
         return { ...this.status(name), isCommitted: true };
+      case "POST /set":
+        volume.map = withClaim(map, body);
+        return this.status(name);
       case "POST /formatted":
         volume.map = asFormatted(map, body.attachment);
         return this.status(name);

@@ -40,6 +40,10 @@ export class FakeMachine {
 
   constructor(cluster: FakeCluster) {
     this.cluster = cluster;
+    cluster.connected.add((volume) => {
+      const device = this.devices.get(volume);
+      return device && this.processes.has(volume) && !this.isCutOff ? [device.attachment] : [];
+    });
   }
 
   reboot(): void {
@@ -72,6 +76,7 @@ export class FakeMachine {
     return {
       start: (record) => this.start(record, step),
       find: (volume) => this.devices.get(volume)?.path ?? null,
+      isWorking: (volume) => step("read block", () => this.devices.get(volume)?.isFailed === false),
       discard: (volume) => step("discard", () => void this.devices.delete(volume)),
       sizeOf: (device) => step("size", () => this.sizeOf(device)),
     };

@@ -1,12 +1,19 @@
 /** The guards of the CSI node plugin: formatting, fencing, publishing, and its processes. */
 import { expect, test } from "bun:test";
-import type { NodeReply } from "../../src/engine/csi/liveness.ts";
-import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS } from "./requests.ts";
+import {
+  claim,
+  deleted,
+  FILE_SYSTEM,
+  MIB,
+  nodeObject,
+  RAW_BLOCKS,
+  shown,
+  TAINTED,
+} from "./requests.ts";
 import { CsiWorld, use } from "./world.ts";
 
 const DB = use("db");
 const UNSTAGE = { volumeId: "db", path: "/stage/db" };
-const DELETED = { status: 404, body: { kind: "Status", details: { name: "m1" } }, nowMs: 0 };
 
 /** A world in which a pod on m1 has written to db. */
 async function written(): Promise<CsiWorld> {
@@ -85,45 +92,68 @@ test("pods leave a volume side by side, but one pod has one call at a time", asy
   expect(world.machines.m1.mounts.map(({ point }) => point)).toEqual(["/stage/db", "/pod/db"]);
 });
 
-const shown = (body: object, nowMs = 0): NodeReply => ({ status: 200, body, nowMs });
-
 test.each([
-  ["is ready", shown(nodeObject("True"), 1e9), "FAILED_PRECONDITION"],
-  ["has just stopped answering", shown(nodeObject("Unknown"), 359_000), "FAILED_PRECONDITION"],
+  ["is ready", shown(nodeObject("True")), "FAILED_PRECONDITION"],
+  ["has not been ready for years", shown(nodeObject("Unknown")), "FAILED_PRECONDITION"],
   ["has another taint", shown(nodeObject("True", 0, ["gpu"])), "FAILED_PRECONDITION"],
-  ["has no conditions", shown({ kind: "Node" }, 1e9), "FAILED_PRECONDITION"],
-  ["is outside Kubernetes", null, "FAILED_PRECONDITION"],
-  ["may not be read", { ...DELETED, status: 403 }, "UNAVAILABLE"],
-  ["is hidden by a proxy's 404", { ...DELETED, body: null }, "UNAVAILABLE"],
+  ["has no conditions", shown({ kind: "Node" }), "FAILED_PRECONDITION"],
+  ["is outside Kubernetes", () => null, "FAILED_PRECONDITION"],
+  ["may not be read", () => ({ ...deleted("m1"), status: 403 }), "UNAVAILABLE"],
+  ["is hidden by a proxy's 404", () => ({ status: 404, body: null }), "UNAVAILABLE"],
 ])("a live machine is not displaced: its Node %s", async (_, nodeReply, code) => {
   const world = await written();
   world.nodeReply = nodeReply;
+  world.machines.m1.isCutOff = true;
   const reply = await world.call("m2", "NodeStageVolume", DB);
   expect(reply).toEqual({ code, message: expect.stringContaining("m1") });
   expect([machineOf(world), world.machines.m2.records.size]).toEqual(["m1", 0]);
 });
 
 test.each([
-  ["is deleted", DELETED],
-  ["is out of service", shown(nodeObject("True", 0, ["node.kubernetes.io/out-of-service"]))],
-  ["has not been ready for six minutes", shown(nodeObject("False", 1_000), 361_000)],
+  ["is deleted, and it is cut off", deleted, true],
+  ["is out of service", shown(TAINTED), false],
 ])(
   "a machine loses its volume if its Node %s, and its return changes nothing",
-  async (_, reply) => {
+  async (_, reply, isCutOff) => {
     const world = await written();
-    world.nodeReply = reply;
+    const { m1, m2 } = world.machines;
+    [world.nodeReply, m1.isCutOff] = [reply, isCutOff];
     await world.mount("m2", DB);
+    m1.isCutOff = false;
     await world.unmount("m1", DB);
-    expect([machineOf(world), world.machines.m1.devices.size]).toEqual(["m2", 0]);
-    expect(world.machines.m2.contentAt("/pod/db").data).toEqual(["precious"]);
+    expect([machineOf(world), m1.devices.size]).toEqual(["m2", 0]);
+    expect(m2.contentAt("/pod/db").data).toEqual(["precious"]);
   },
 );
+
+test("a machine without a Node keeps its volume while it may be connected", async () => {
+  const world = await written();
+  world.nodeReply = deleted;
+  expect(await world.call("m2", "NodeStageVolume", DB)).toEqual({
+    code: "FAILED_PRECONDITION",
+    message: expect.stringContaining("m1 is still connected to db"),
+  });
+  [world.machines.m1.isCutOff, world.cluster.state] = [true, "suspended"];
+  expect((await world.call("m2", "NodeStageVolume", DB)).code).toBe("UNAVAILABLE");
+  expect(machineOf(world)).toBe("m1");
+});
+
+test("a new pod never gets a device that has failed under its running process", async () => {
+  const world = await written();
+  const { m1 } = world.machines;
+  const next = { ...DB, path: "/pod/next" };
+  m1.devices.get("db")!.isFailed = true;
+  expect((await world.call("m1", "NodePublishVolume", next)).message).toContain("delete that pod");
+  await world.ok("m1", "NodeUnpublishVolume", DB);
+  await world.ok("m1", "NodePublishVolume", next);
+  expect([world.harm, m1.contentAt("/pod/next").data]).toEqual([[], ["precious"]]);
+});
 
 test("a machine that was displaced never gives a pod its old mount again", async () => {
   const world = await written();
   const { m1 } = world.machines;
   const before = m1.mountAt("/pod/db")?.device;
-  world.nodeReply = DELETED;
+  world.nodeReply = shown(TAINTED);
   await world.mount("m2", DB);
   await world.unmount("m2", DB);
   const second = { ...DB, path: "/pod/second" };
@@ -215,7 +245,7 @@ test("after a reboot a plugin clears its own assignments that have no record, an
   for (const name of names.slice(1)) await world.ok("controller", "CreateVolume", claim(name));
   await world.mount("m1", use("staged"));
   await world.mount("m2", use("neighbour"));
-  const body = { expected: null, attachment: "site2-7", machine: "m1" };
+  const body = { expected: null, attachment: `site2-${"7".repeat(24)}`, machine: "m1" };
   world.cluster.answer("POST /volumes/:name/assign", { name: "namesake", body });
   let failures = 3;
   world.faultAt = () => (failures-- > 0 ? "error before" : null);

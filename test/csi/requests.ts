@@ -21,3 +21,14 @@ export const nodeObject = (status: string, sinceMs = 0, taints: string[] = []): 
     ],
   },
 });
+
+export const TAINTED = nodeObject("Unknown", 0, ["node.kubernetes.io/out-of-service"]);
+/** The API server's answers for an object that it has, and for one that it lacks. */
+export const shown = (object: object) => (name: string) => ({
+  status: 200,
+  body: { ...object, metadata: { name } },
+});
+export const deleted = (name: string) => ({
+  status: 404,
+  body: { kind: "Status", details: { name } },
+});

@@ -2,9 +2,13 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { CsiCluster } from "../../src/engine/csi/cluster.ts";
-import { controllerHandlers } from "../../src/engine/csi/controller.ts";
+import { type ControllerDeps, controllerHandlers } from "../../src/engine/csi/controller.ts";
 import type { CsiError } from "../../src/engine/csi/errors.ts";
-import type { NodeReply } from "../../src/engine/csi/liveness.ts";
+import {
+  type FetchObject,
+  kubernetesApiOver,
+  type ObjectReply,
+} from "../../src/engine/csi/kubernetes.ts";
 import {
   answerCsiCall,
   type CsiHandlers,
@@ -13,9 +17,11 @@ import {
   decodeCsiMessage,
 } from "../../src/engine/csi/messages.ts";
 import { CsiNode } from "../../src/engine/csi/node.ts";
+import { ATTACHMENT_DIGITS } from "../../src/engine/csi/ownership.ts";
+import type { RetryDeps } from "../../src/engine/csi/retry.ts";
 import { FakeCluster, type Json } from "./fake-cluster.ts";
 import { FakeMachine, type Step } from "./fake-machine.ts";
-import { FILE_SYSTEM, nodeObject } from "./requests.ts";
+import { deleted, FILE_SYSTEM, nodeObject, shown } from "./requests.ts";
 
 export const FAULTS = ["error before", "error after", "kill before", "kill after"] as const;
 export type Fault = (typeof FAULTS)[number];
@@ -24,6 +30,7 @@ export type Reply = Json & { readonly code: string; readonly message?: string };
 
 type Plugin = {
   readonly handlers: CsiHandlers;
+  readonly deps: ControllerDeps & RetryDeps;
   readonly node: CsiNode | null;
   readonly killed: Promise<Reply>;
   readonly kill: () => void;
@@ -39,17 +46,26 @@ export const use = (volumeId: string, capability: object = FILE_SYSTEM, more = {
 });
 
 export class CsiWorld {
-  readonly cluster = new FakeCluster();
-  readonly machines = { m1: new FakeMachine(this.cluster), m2: new FakeMachine(this.cluster) };
+  readonly cluster: FakeCluster;
+  readonly machines: Record<"m1" | "m2", FakeMachine>;
   /** What the API server says about any Node. */
-  nodeReply: NodeReply | null = { status: 200, body: nodeObject("True"), nowMs: 0 };
+  nodeReply: (name: string) => ObjectReply | null = shown(nodeObject("True"));
+  readonly persistentVolumes = new Map<string, object>();
   /** Chooses the fault of each step. */
   faultAt: (step: string) => Fault | null = () => null;
+  /** The UID of kube-system, and the digest of the authority. A plugin keeps those of its start. */
   site = "site1";
+  authority = "0123abcd";
   private readonly plugins = new Map<Place, Plugin>();
   private timers: { readonly atMs: number; readonly fire: () => void }[] = [];
   private nowMs = 0;
   private drawCount = 0;
+
+  /** Another world on the same cluster is a second Kubernetes. */
+  constructor(cluster = new FakeCluster()) {
+    this.cluster = cluster;
+    this.machines = { m1: new FakeMachine(cluster), m2: new FakeMachine(cluster) };
+  }
 
   get harm(): string[] {
     return Object.values(this.machines).flatMap(({ harm }) => harm);
@@ -146,15 +162,29 @@ export class CsiWorld {
     };
     const request = (route: string, args: Json) =>
       step(route, () => this.cluster.answer(route, args));
-    const shared = { cluster: { request } as CsiCluster, fetchNode: async () => this.nodeReply };
-    if (machine === null) return { handlers: controllerHandlers(shared), node: null, killed, kill };
+    const fetchObject: FetchObject = async (kind, name) => {
+      if (kind === "nodes") return this.nodeReply(name);
+      if (kind === "namespaces")
+        return { status: 200, body: { metadata: { name, uid: this.site } } };
+      const found = this.persistentVolumes.get(name);
+      return (found ? shown(found) : deleted)(name);
+    };
+    const kubernetes = kubernetesApiOver(fetchObject, this.authority);
+    const deps = {
+      cluster: { request } as CsiCluster,
+      kubernetes,
+      sleep: this.sleep,
+      logLine() {},
+    };
+    if (machine === null)
+      return { handlers: controllerHandlers(deps), deps, node: null, killed, kill };
     const node = new CsiNode({
-      ...{ ...shared, machine: place, site: this.site, sleep: this.sleep, logLine() {} },
+      ...{ ...deps, machine: place },
       records: machine.recordsFor(step),
       devices: machine.devicesFor(step),
       mounts: machine.mountsFor(step),
-      randomText: () => String(this.drawCount++),
+      randomText: () => String(this.drawCount++).padStart(ATTACHMENT_DIGITS, "0"),
     });
-    return { handlers: node.handlers, node, killed, kill };
+    return { handlers: node.handlers, deps, node, killed, kill };
   }
 }

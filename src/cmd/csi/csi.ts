@@ -4,6 +4,7 @@
  */
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { controllerOptions, nodeOptions } from "./options.ts";
+import { csiTransfer } from "./transfer.ts";
 
 const csiController = command({
   name: "csi controller",
@@ -31,4 +32,4 @@ const csiNode = command({
   run: async (ctx) => (await import("./serve.ts")).serveNode(ctx),
 });
 
-export const csiCommands: readonly CommandSpec[] = [csiController, csiNode];
+export const csiCommands: readonly CommandSpec[] = [csiController, csiNode, csiTransfer];

@@ -21,7 +21,7 @@ export const controllerOptions = [
     type: "string",
     value: "DIR",
     default: "/var/run/secrets/kubernetes.io/serviceaccount",
-    description: "the token and the authority with which to read Nodes",
+    description: "the token and the authority with which to ask Kubernetes' API server",
   },
 ] as const;
 

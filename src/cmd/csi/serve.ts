@@ -6,7 +6,7 @@ import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { CsiClusterAccess } from "../../engine/client/csi/cluster-access.ts";
 import { openNbdDevices } from "../../engine/client/csi/devices.ts";
-import { nodeFetcherOf, siteOf } from "../../engine/client/csi/kubernetes.ts";
+import { kubernetesApiOf } from "../../engine/client/csi/kubernetes.ts";
 import { LINUX_MOUNTS, MOUNT_TOOLS } from "../../engine/client/csi/mounts.ts";
 import { openPluginLock, recordsIn } from "../../engine/client/csi/records.ts";
 import { openStandInDevices, STAND_IN_MOUNTS } from "../../engine/client/csi/stand-in.ts";
@@ -19,6 +19,8 @@ import {
 } from "../../engine/csi/identity.ts";
 import type { CsiHandlers } from "../../engine/csi/messages.ts";
 import { CsiNode } from "../../engine/csi/node.ts";
+import { ATTACHMENT_DIGITS } from "../../engine/csi/ownership.ts";
+import { markBoundVolumes } from "../../engine/csi/unmarked.ts";
 import { serveCsiSocket } from "../../engine/node/csi/grpc.ts";
 import { pause } from "../../engine/os/pause.ts";
 import type { Context } from "../cli/spec.ts";
@@ -31,7 +33,6 @@ type NodeContext = Context<typeof nodeOptions>;
 const TOKEN_POLL_MS = 5_000;
 /** How long a waiting plugin gives the cluster to refuse it. */
 const CHECK_MS = 2_000;
-const ATTACHMENT_BYTES = 12;
 /** The names that Kubernetes allows for a Node. */
 const MACHINE_NAME = /^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$/;
 
@@ -62,8 +63,9 @@ async function runUntilSignal(ctx: ControllerContext, access: CsiClusterAccess):
 
 export async function serveController(ctx: ControllerContext): Promise<void> {
   const cluster = await openAccess(ctx);
-  const fetchNode = nodeFetcherOf(ctx.options["service-account"]);
-  using _socket = await listen(ctx, controllerHandlers({ cluster, fetchNode }));
+  const deps = { cluster, kubernetes: kubernetesApiOf(ctx.options["service-account"]) };
+  using _socket = await listen(ctx, controllerHandlers(deps));
+  void markBoundVolumes({ ...deps, sleep: pause, logLine: ctx.logLine }, ctx.signal);
   await runUntilSignal(ctx, cluster);
 }
 
@@ -108,12 +110,11 @@ export async function serveNode(ctx: NodeContext): Promise<void> {
   if (!(await takeOver(ctx, folder, cluster))) return;
   const node = new CsiNode({
     ...{ cluster, devices, machine, logLine },
-    fetchNode: nodeFetcherOf(account),
-    site: siteOf(account),
+    kubernetes: kubernetesApiOf(account),
     records: recordsIn(folder),
     mounts: options["stand-in"] ? STAND_IN_MOUNTS : LINUX_MOUNTS,
     sleep: pause,
-    randomText: () => randomBytes(ATTACHMENT_BYTES).toString("hex"),
+    randomText: () => randomBytes(ATTACHMENT_DIGITS / 2).toString("hex"),
   });
   {
     await using stack = new AsyncDisposableStack();

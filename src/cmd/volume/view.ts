@@ -5,6 +5,7 @@
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { formatDuration } from "../../engine/base/units.ts";
+import { originOf } from "../../engine/csi/ownership.ts";
 import { mirrorShortage, overdueText } from "../../engine/health/volumes.ts";
 import type { ProgressDisplay } from "../../engine/operations/waiting.ts";
 import { NO_SCHEDULE, parseSchedule } from "../../engine/volume/layers/schedule.ts";
@@ -46,10 +47,13 @@ export function volumeListText(volumes: readonly VolumeAnswer[]): string {
 }
 
 /** Says what a volume is claimed for, and who may write to it. */
-export function claimText({ needsAssignment, claim, assignment, isNew }: VolumeAnswer): string {
+export function claimText(status: VolumeAnswer): string {
+  const { needsAssignment, claim, assignment, isNew } = status;
+  const { site } = originOf(status);
   if (needsAssignment !== true) return "it has no claim";
   const parts = [
     ...(claim == null ? [] : [`claimed by ${claim}`]),
+    ...(site === null ? [] : [`belongs to the Kubernetes ${site}`]),
     assignment == null
       ? "not assigned, so nobody can write"
       : `assigned to ${assignment.attachment} on ${assignment.machine}`,

@@ -2,12 +2,20 @@
  * The controller service of the CSI driver (docs/design/csi.md). It keeps no state, and each call can
  * be repeated.
  */
+import type { VolumeAnswer } from "../admin/answers.ts";
 import { isBackupSnapshot } from "../volume/layers/identity.ts";
 import { type CsiCluster, findVolume } from "./cluster.ts";
 import { CsiError, toCsiError, unlessRefused } from "./errors.ts";
 import { rpcCapabilities } from "./identity.ts";
-import { type FetchNode, requireGivenUp } from "./liveness.ts";
+import { fateOfMachine, type KubernetesApi } from "./kubernetes.ts";
 import type { CsiHandlers, CsiRequests } from "./messages.ts";
+import {
+  checkGivenUp,
+  checkMayDelete,
+  checkMayDeleteSnapshot,
+  checkNotForeign,
+  holdingMachine,
+} from "./ownership.ts";
 import { growVolume, provisionVolume } from "./provision.ts";
 import {
   claimedBytesOf,
@@ -21,6 +29,7 @@ import {
 } from "./requests.ts";
 import {
   ensureSnapshot,
+  findSnapshot,
   isCloningSnapshot,
   parseSnapshotId,
   removeSnapshot,
@@ -33,14 +42,23 @@ import { CallTurns } from "./turns.ts";
 
 const CAPABILITIES = { volumes: 1, snapshots: 5, clones: 7, expansion: 9 };
 
-export type ControllerDeps = { readonly cluster: CsiCluster; readonly fetchNode: FetchNode };
+export type ControllerDeps = { readonly cluster: CsiCluster; readonly kubernetes: KubernetesApi };
 
-async function deleteVolume({ cluster, fetchNode }: ControllerDeps, name: string): Promise<void> {
+/** Returns a volume that this Kubernetes may change. */
+async function ownVolume(deps: ControllerDeps, name: string): Promise<VolumeAnswer> {
+  const found = await deps.cluster.request("GET /volumes/:name", { name });
+  checkNotForeign(found, await deps.kubernetes.site());
+  return found;
+}
+
+async function deleteVolume({ cluster, kubernetes }: ControllerDeps, name: string): Promise<void> {
   const found = await findVolume(cluster, name);
   if (found === null) return;
   const { assignment } = found;
-  if (assignment != null)
-    await requireGivenUp(fetchNode, { volume: name, machine: assignment.machine });
+  const site = await kubernetes.site();
+  checkMayDelete(found, site);
+  const machine = holdingMachine(found, site);
+  if (machine !== null) checkGivenUp(found, await fateOfMachine(kubernetes, machine));
   const snapshots = found.snapshotCount === 0 ? [] : await snapshotsOf(cluster, name);
   const names = snapshots
     .filter((each) => !isBackupSnapshot(each) && each.isScheduled !== true)
@@ -55,6 +73,14 @@ async function deleteVolume({ cluster, fetchNode }: ControllerDeps, name: string
   for (const snapshot of names) await removeSnapshot(cluster, { name, snapshot });
   const query = { expected: assignment?.attachment };
   await unlessRefused(cluster.request("DELETE /volumes/:name", { name, query }), "NOT_FOUND");
+}
+
+async function deleteSnapshot(deps: ControllerDeps, named: SnapshotName): Promise<void> {
+  const { cluster, kubernetes } = deps;
+  const found = await findVolume(cluster, named.name);
+  if (found === null || !(await unlessRefused(findSnapshot(cluster, named), "NOT_FOUND"))) return;
+  checkMayDeleteSnapshot(found, await kubernetes.site());
+  await removeSnapshot(cluster, named);
 }
 
 async function validate(
@@ -72,7 +98,9 @@ async function validate(
   }
 }
 
-async function createSnapshot(cluster: CsiCluster, wanted: SnapshotName): Promise<object> {
+async function createSnapshot(deps: ControllerDeps, wanted: SnapshotName): Promise<object> {
+  const { cluster } = deps;
+  await ownVolume(deps, wanted.name);
   await requireUniqueName(cluster, wanted);
   const taken = await ensureSnapshot(cluster, wanted);
   // The provisioner restores into no smaller claim, and the source's own size must do.
@@ -93,8 +121,8 @@ export function controllerHandlers(deps: ControllerDeps): CsiHandlers {
     ValidateVolumeCapabilities: (request) => validate(cluster, request),
     async CreateVolume(request) {
       const volumeId = volumeNameOf(requireField(request.name, "name"));
-      const capacityBytes = await volumeTurns.take(volumeId, () =>
-        provisionVolume(cluster, volumeId, request),
+      const capacityBytes = await volumeTurns.take(volumeId, async () =>
+        provisionVolume(cluster, volumeId, request, await deps.kubernetes.site()),
       );
       return { volume: { volumeId, capacityBytes, source: request.source } };
     },
@@ -109,7 +137,7 @@ export function controllerHandlers(deps: ControllerDeps): CsiHandlers {
       const { requiredBytes } = requireField(range, "capacity range");
       const wantedBytes = requiredBytes === 0 ? 0 : sizeInRange(range);
       const capacityBytes = await volumeTurns.take(name, async () =>
-        growVolume(cluster, await cluster.request("GET /volumes/:name", { name }), wantedBytes),
+        growVolume(cluster, await ownVolume(deps, name), wantedBytes),
       );
       return { capacityBytes, nodeExpansionRequired: true };
     },
@@ -117,12 +145,12 @@ export function controllerHandlers(deps: ControllerDeps): CsiHandlers {
       const name = requireField(request.volumeId, "source volume ID");
       const snapshot = snapshotNameOf(requireField(request.name, "name"));
       refuseUnknownParameters(request.parameters, []);
-      return snapshotTurns.take(snapshot, () => createSnapshot(cluster, { name, snapshot }));
+      return snapshotTurns.take(snapshot, () => createSnapshot(deps, { name, snapshot }));
     },
     async DeleteSnapshot({ snapshotId }) {
       const named = parseSnapshotId(requireField(snapshotId, "snapshot ID"));
       if (named !== null)
-        await snapshotTurns.take(named.snapshot, () => removeSnapshot(cluster, named));
+        await snapshotTurns.take(named.snapshot, () => deleteSnapshot(deps, named));
       return {};
     },
   };

@@ -35,6 +35,8 @@ export type CsiDevices = {
   start(record: StageRecord): AttachProcess;
   /** The path of the volume's device, even if that has failed or has no process. */
   find(volume: string): string | null;
+  /** Reads a block past every cache. The result is false if the device has failed or was disconnected. */
+  isWorking(volume: string): Promise<boolean>;
   /** Removes what is left of a device whose process has ended. */
   discard(volume: string): Promise<void>;
   sizeOf(device: string): Promise<number>;

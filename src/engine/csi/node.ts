@@ -5,7 +5,9 @@
 import { CsiError, toCsiError } from "./errors.ts";
 import { rpcCapabilities } from "./identity.ts";
 import type { CsiHandlers, CsiRequests } from "./messages.ts";
+import { originOf } from "./ownership.ts";
 import { requireField, requirePath, volumeUseOf } from "./requests.ts";
+import { retryUntilDone } from "./retry.ts";
 import { type StagingDeps, VolumeStaging } from "./staging.ts";
 import { CallTurns } from "./turns.ts";
 
@@ -14,7 +16,6 @@ const [BYTES, INODES] = [1, 2];
 /** A device follows its volume's size within moments. A call looks this often, and this many times. */
 const GROWTH_POLL_MS = 100;
 const GROWTH_POLLS_MAX = 100;
-const SWEEP_RETRY_MS = 5_000;
 /** The wait for running calls at a stop, and then that for the flushes. Both fit a pod's 30 s of grace. */
 const STOP_MS = 10_000;
 
@@ -63,26 +64,21 @@ export class CsiNode {
     }
   }
 
-  /** Clears this machine's assignments that have no record. It tries until that succeeds, or `until` aborts. */
-  async sweep(until: AbortSignal): Promise<void> {
-    const { cluster, sleep, logLine } = this.deps;
-    while (!until.aborted) {
-      try {
-        const { volumes } = await cluster.request("GET /volumes", {});
-        const recorded = await this.deps.records.list();
-        const strays = volumes.filter(
-          ({ name, assignment }) =>
-            assignment != null && this.staging.isOwn(assignment) && !recorded.includes(name),
-        );
-        await Promise.all(
-          strays.map(({ name }) => this.turns.take(name, () => this.staging.clearStray(name))),
-        );
-        return;
-      } catch (error) {
-        logLine(`cannot yet clear this machine's old assignments: ${toCsiError(error).message}`);
-        await sleep(SWEEP_RETRY_MS, until);
-      }
-    }
+  /** Reconciles the volumes that are assigned to this machine. It tries until that succeeds, or `until` aborts. */
+  sweep(until: AbortSignal): Promise<void> {
+    const { cluster, records, machine } = this.deps;
+    return retryUntilDone(this.deps, "check this machine's assignments", until, async () => {
+      const { volumes } = await cluster.request("GET /volumes", {});
+      const recorded = await records.list();
+      const assigned = volumes.filter(
+        (each) =>
+          each.assignment?.machine === machine &&
+          (!recorded.includes(each.name) || originOf(each).site === null),
+      );
+      await Promise.all(
+        assigned.map(({ name }) => this.turns.take(name, () => this.staging.reconcile(name))),
+      );
+    });
   }
 
   /** Leaves every device to the next plugin. Calls end first, since their tools need the devices. */

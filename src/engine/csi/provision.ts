@@ -5,6 +5,7 @@
 import { type CsiCluster, findVolume } from "./cluster.ts";
 import { CsiError, hasErrorCode, isFinalError, toCsiError, unlessRefused } from "./errors.ts";
 import type { ContentSource, CsiRequests } from "./messages.ts";
+import { isMadeBy, newOrigin, type Site } from "./ownership.ts";
 import {
   type ClassSettings,
   claimOf,
@@ -110,6 +111,7 @@ export async function provisionVolume(
   cluster: CsiCluster,
   name: string,
   request: Request,
+  site: Site,
 ): Promise<number> {
   const { range, source, parameters } = request;
   for (const each of requireCapabilities(request.capabilities)) volumeUseOf(each);
@@ -118,10 +120,11 @@ export async function provisionVolume(
   const parent = source && parentOf(source, name);
   // A clone that is too small may only be unfinished, so its size is part of the digest.
   const digest = shortDigest([request.name, settings, parent, parent && range?.requiredBytes]);
-  const draft = { ...settings, name, claim: claimOf(parameters), claimOrigin: `csi:${digest}` };
+  const claimOrigin = newOrigin(digest, site);
+  const draft = { ...settings, name, claim: claimOf(parameters), claimOrigin };
   const emptyBytes = parent === null ? sizeInRange(range) : 0;
   const found = await findVolume(cluster, name);
-  if (found !== null && found.claimOrigin !== draft.claimOrigin)
+  if (found !== null && !isMadeBy(found, digest, site))
     throw new CsiError("ALREADY_EXISTS", `${name} exists, and was made by a different request`);
   if (parent === null) {
     if (found === null) {

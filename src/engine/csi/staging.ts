@@ -2,31 +2,38 @@
  * Stages volumes on this machine: the record, the assignment, the device and its file system, in that
  * order. Unstaging undoes them in reverse. Each step first looks whether an earlier try has done it.
  */
+import type { VolumeAnswer } from "../admin/answers.ts";
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { mayFormat } from "../volume/assignment/rules.ts";
 import { type CsiCluster, findVolume } from "./cluster.ts";
 import { CsiError, toCsiError, unlessRefused } from "./errors.ts";
-import { type FetchNode, requireGivenUp } from "./liveness.ts";
+import { fateOfMachine, type KubernetesApi } from "./kubernetes.ts";
 import type { CsiMounts, CsiRecords, StageRecord } from "./machine.ts";
+import {
+  checkGivenUp,
+  checkNotForeign,
+  holdingMachine,
+  isAssignedBy,
+  newAttachment,
+  originInUseBy,
+} from "./ownership.ts";
 import type { VolumeUse } from "./requests.ts";
 import { AttachSupervisor, type SupervisorDeps } from "./supervisor.ts";
 
 export type StagingDeps = Omit<SupervisorDeps, "markLost"> & {
   readonly cluster: CsiCluster;
-  readonly fetchNode: FetchNode;
+  readonly kubernetes: KubernetesApi;
   readonly records: CsiRecords;
   readonly mounts: CsiMounts;
   /** The name of this machine's Node. */
   readonly machine: string;
-  /** Tells this Kubernetes from another that uses the same cluster, and perhaps the same names of Nodes. */
-  readonly site: string;
+  /** Draws `ATTACHMENT_DIGITS` hexadecimal digits. */
   randomText(): string;
 };
 
 type AssignAnswer = AnswerTo<"POST /volumes/:name/assign">;
 type Assigned = { readonly record: StageRecord; readonly answer: AssignAnswer };
-type Assignment = { readonly attachment: string; readonly machine: string };
 
 export class VolumeStaging {
   readonly supervisor: AttachSupervisor;
@@ -43,6 +50,7 @@ export class VolumeStaging {
   async stage(volume: string, path: string, use: VolumeUse): Promise<string> {
     try {
       const assigned = (await this.confirm(volume, path, use)) ?? (await this.assign(volume, use));
+      await this.markOrRelease(assigned, path);
       return await this.prepare(assigned, path, use);
     } catch (error) {
       if (error instanceof CsiError || (await this.deps.records.read(volume)) === null) throw error;
@@ -53,25 +61,49 @@ export class VolumeStaging {
 
   async unstage(volume: string, path: string): Promise<void> {
     const record = await this.deps.records.read(volume);
-    if (record === null) await this.clearStray(volume);
+    if (record === null) await this.reconcile(volume);
     else await this.release(record, path);
   }
 
-  /** Clears an assignment to this machine that has no record, as after a reboot. */
-  async clearStray(volume: string): Promise<void> {
-    if ((await this.deps.records.read(volume)) !== null) return;
-    const assignment = (await findVolume(this.deps.cluster, volume))?.assignment;
-    if (assignment != null && this.isOwn(assignment))
-      await this.clear(volume, assignment.attachment);
+  /**
+   * Brings a volume that is assigned to this machine in line with its record. Without one, as after a
+   * reboot, the assignment is cleared.
+   */
+  async reconcile(volume: string): Promise<void> {
+    const { cluster, kubernetes, records, machine } = this.deps;
+    const [record, found] = [await records.read(volume), await findVolume(cluster, volume)];
+    if (found?.assignment?.machine !== machine) return;
+    const { attachment } = found.assignment;
+    const isRecorded = record?.attachment === attachment;
+    if (!isRecorded && !isAssignedBy(found, await kubernetes.site())) return;
+    await this.mark(found);
+    if (record !== null) return;
+    checkGivenUp(found, "restarted");
+    await this.clear(volume, attachment);
   }
 
-  isOwn({ attachment, machine }: Assignment): boolean {
-    const isOfSite = attachment.startsWith(`${this.deps.site}-`);
-    return machine === this.deps.machine && isOfSite;
+  /** Records in the cluster that a volume which this machine holds is in use by this Kubernetes. */
+  private async mark(volume: VolumeAnswer): Promise<void> {
+    const claimOrigin = originInUseBy(volume, await this.deps.kubernetes.site());
+    if (claimOrigin === null) return;
+    const request = { name: volume.name, body: { claimOrigin } };
+    await this.deps.cluster.request("POST /volumes/:name/set", request);
+  }
+
+  /** The volume may have gone to another Kubernetes just before it was assigned. */
+  private async markOrRelease({ record, answer }: Assigned, path: string): Promise<void> {
+    const site = await this.deps.kubernetes.site();
+    try {
+      checkNotForeign(answer, site);
+    } catch (error) {
+      await this.release(record, path);
+      throw error;
+    }
+    await this.mark(answer);
   }
 
   /**
-   * Has the cluster confirm an earlier staging. One that has lost its assignment or its writes is
+   * Has the cluster confirm an earlier staging. One that has lost its assignment or its device is
    * released, since the kernel's cache of it may be out of date.
    */
   private async confirm(volume: string, path: string, use: VolumeUse): Promise<Assigned | null> {
@@ -82,20 +114,22 @@ export class VolumeStaging {
         throw new CsiError("ALREADY_EXISTS", `${volume} is staged here in the other volumeMode`);
       const request = this.swap(record, record.attachment);
       const answer = await unlessRefused(request, "VOLUME_ASSIGNED", "NOT_FOUND");
-      if (answer !== null) return { record, answer };
+      if (answer !== null && (await this.supervisor.isWorking(record))) return { record, answer };
     }
     await this.release(record, path);
     return null;
   }
 
   private async assign(volume: string, { isBlock }: VolumeUse): Promise<Assigned> {
-    const { cluster, records, fetchNode, machine, site, randomText } = this.deps;
-    const { assignment } = await cluster.request("GET /volumes/:name", { name: volume });
-    if (assignment != null && assignment.machine !== machine)
-      await requireGivenUp(fetchNode, { volume, machine: assignment.machine });
-    const drawn = { volume, attachment: `${site}-${randomText()}`, isBlock };
+    const { cluster, records, kubernetes, machine, randomText } = this.deps;
+    const site = await kubernetes.site();
+    const found = await cluster.request("GET /volumes/:name", { name: volume });
+    const holder = holdingMachine(found, site);
+    if (holder === machine) checkGivenUp(found, "restarted");
+    else if (holder !== null) checkGivenUp(found, await fateOfMachine(kubernetes, holder));
+    const drawn = { volume, attachment: newAttachment(site, randomText()), isBlock };
     await records.write({ ...drawn, phase: "assigning" });
-    const answer = await this.swap(drawn, assignment?.attachment ?? null);
+    const answer = await this.swap(drawn, found.assignment?.attachment ?? null);
     const record = { ...drawn, phase: "assigned" } as const;
     await records.write(record);
     return { record, answer };

@@ -123,6 +123,12 @@ export class AttachSupervisor {
     throw new CsiError("UNAVAILABLE", `${record.volume} has no device yet: ${attached.lastError}`);
   }
 
+  /** Whether the volume's device answers a read. A process goes on running after its device has failed. */
+  async isWorking(record: StageRecord): Promise<boolean> {
+    await this.deviceOf(record);
+    return await this.deps.devices.isWorking(record.volume);
+  }
+
   /** Ends the volume's device and its process. Throws UNAVAILABLE while that has writes to flush. */
   async stop(volume: string): Promise<void> {
     const attached = this.attached.get(volume);

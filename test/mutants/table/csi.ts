@@ -59,34 +59,9 @@ export const csiMutants: readonly Mutant[] = [
     edits: [["csi/node", "flags: «use.mountFlags»", "[]"]],
   },
   {
-    name: "csi.live-machine-displaced",
-    test: ["csi/node", "a live machine is not displaced"],
-    edits: [["csi/staging", "assignment.machine !== machine", "false"]],
-  },
-  {
-    name: "csi.displaced-at-once",
-    test: ["csi/node", "a live machine is not displaced"],
-    edits: [["csi/liveness", ">= «NOT_READY_MS»", "0"]],
-  },
-  {
-    name: "csi.any-404-displaces",
-    test: ["csi/node", "a live machine is not displaced"],
-    edits: [["csi/liveness", 'fieldsOf(fields["details"])["name"] === machine', "true"]],
-  },
-  {
-    name: "csi.deletes-volume-in-use",
-    test: ["csi/controller", "a volume is not deleted while"],
-    edits: [["csi/controller", "assignment != null", "false"]],
-  },
-  {
     name: "csi.deletes-snapshots-too",
     test: ["csi/controller", "a volume is not deleted while"],
     edits: [["csi/controller", "kept.length > 0", "false"]],
-  },
-  {
-    name: "csi.adopts-any-volume",
-    test: ["csi/controller", "a different request for an existing name"],
-    edits: [["csi/provision", "found.claimOrigin !== draft.claimOrigin", "false"]],
   },
   {
     name: "csi.device-ends-under-pod",
@@ -109,8 +84,75 @@ export const csiMutants: readonly Mutant[] = [
     edits: [["csi/supervisor", "!this.isSignalled", "true"]],
   },
   {
+    name: "csi.live-machine-displaced",
+    test: ["csi/node", "a live machine is not displaced"],
+    edits: [["csi/ownership", 'fate === "kept"', "false"]],
+  },
+  {
+    name: "csi.any-404-displaces",
+    test: ["csi/node", "a live machine is not displaced"],
+    edits: [["csi/kubernetes", 'fieldAt(body, "details", "name") === name', "true"]],
+  },
+  {
+    name: "csi.connected-machine-displaced",
+    test: ["csi/node", "a machine without a Node"],
+    edits: [
+      ["csi/ownership", "clients.some(({ id }) => identityDigestOf(id) === digest)", "false"],
+    ],
+  },
+  {
+    name: "csi.suspended-has-no-writer",
+    test: ["csi/node", "a machine without a Node"],
+    edits: [["csi/ownership", 'return «state === "suspended"» ||', "false"]],
+  },
+  {
+    name: "csi.binds-failed-device",
+    test: ["csi/node", "a new pod never gets a device"],
+    edits: [["csi/staging", "await this.supervisor.isWorking(record)", "true"]],
+  },
+  {
+    name: "csi.deletes-volume-in-use",
+    test: ["csi/controller", "a volume is not deleted while"],
+    edits: [["csi/controller", "machine !== null", "false"]],
+  },
+  {
+    name: "csi.adopts-any-volume",
+    test: ["csi/controller", "a different request for an existing name"],
+    edits: [["csi/provision", "!isMadeBy(found, digest, site)", "false"]],
+  },
+  {
     name: "csi.sweeps-other-kubernetes",
     test: ["csi/node", "after a reboot"],
-    edits: [["csi/staging", "machine === this.deps.machine && «isOfSite»", "true"]],
+    edits: [["csi/staging", "!isAssignedBy(found, await kubernetes.site())", "false"]],
+  },
+  {
+    name: "csi.deletes-any-volume",
+    test: ["csi/ownership", "a released volume"],
+    edits: [["csi/controller", "checkMayDelete(found, site);", ""]],
+  },
+  {
+    name: "csi.deletes-foreign-snapshot",
+    test: ["csi/ownership", "a second Kubernetes can only"],
+    edits: [["csi/controller", "checkMayDeleteSnapshot(found, await kubernetes.site());", ""]],
+  },
+  {
+    name: "csi.pending-deletion-succeeds",
+    test: ["csi/ownership", "a deletion that a drill"],
+    edits: [["csi/ownership", "return «origin.isUnused»", "false"]],
+  },
+  {
+    name: "csi.keeps-transferred-volume",
+    test: ["csi/ownership", "just before its assignment"],
+    edits: [["csi/staging", "checkNotForeign(answer, site);", ""]],
+  },
+  {
+    name: "csi.transfers-used-volume",
+    test: ["csi/ownership", "a transfer changes nothing"],
+    edits: [["csi/transfer", "!mayHaveWriter(volume)", "true"]],
+  },
+  {
+    name: "csi.copy-of-claim-marks",
+    test: ["csi/ownership", "the controller marks"],
+    edits: [["csi/unmarked", "!(await isBoundToFirstClaim(kubernetes, name))", "false"]],
   },
 ];

@@ -34,9 +34,12 @@ node:
   ClusterRole:
     # The driver takes a volume only from a machine that Kubernetes has given up.
     - { apiGroups: [""], resources: [nodes], verbs: [get] }
+    # The UID of this namespace tells one Kubernetes from another.
+    - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
 controller:
   ClusterRole:
     - { apiGroups: [""], resources: [nodes], verbs: [get] }
+    - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
     - { apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete] }
     - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update] }
     - { apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch] }

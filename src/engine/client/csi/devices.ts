@@ -25,6 +25,13 @@ const sysPath = (device: string, file: string): string => `/sys/block/${basename
 export const deviceSizeOf = async (device: string): Promise<number> =>
   Number(await readFile(sysPath(device, "size"), "utf8")) * SYSFS_SECTOR_BYTES;
 
+/** Whether the first block of a file can be read past the page cache. A child does it, since it may wait. */
+export const isReadable = (path: string): Promise<boolean> =>
+  runTool(["dd", `if=${path}`, "of=/dev/null", "iflag=direct", "bs=4096", "count=1"]).then(
+    () => true,
+    () => false,
+  );
+
 /** A link may be left from a device that serves another volume by now, so the kernel must confirm it. */
 function findDevice(volume: string): string | null {
   if (!existsSync(mountablePath(volume))) return null;
@@ -53,6 +60,10 @@ export async function openNbdDevices(options: AttachOptions): Promise<CsiDevices
       };
     },
     find: findDevice,
+    async isWorking(volume) {
+      const device = findDevice(volume);
+      return device !== null && (await deviceSizeOf(device)) > 0 && (await isReadable(device));
+    },
     async discard(volume) {
       if (findDevice(volume) !== null && existsSync(devicePath(volume)))
         await spawnAttach(options, [volume, "--abandon"]).exited;

@@ -1,5 +1,5 @@
 /**
- * Reads Nodes from the API server of the Kubernetes that the CSI driver runs in, with its pod's service
+ * Reads objects from the API server of the Kubernetes that the CSI driver runs in, with its pod's service
  * account. The files are read for each request, since Kubernetes replaces the token.
  */
 import { join } from "node:path";
@@ -9,7 +9,8 @@ import { PEM_LIMIT } from "../../calls/authorities.ts";
 import { boundedBody } from "../../calls/http-answer.ts";
 import { failureText } from "../../calls/request-failures.ts";
 import { CsiError } from "../../csi/errors.ts";
-import type { FetchNode } from "../../csi/liveness.ts";
+import { type FetchObject, type KubernetesApi, kubernetesApiOver } from "../../csi/kubernetes.ts";
+import { AUTHORITY_DIGITS } from "../../csi/ownership.ts";
 import { shortDigest } from "../../csi/requests.ts";
 import { endpointText } from "../../os/endpoint.ts";
 import { readOrEmpty } from "../../os/mounts.ts";
@@ -18,20 +19,15 @@ import { readText } from "../../os/read-whole.ts";
 const ANSWER_MS = 5_000;
 /** Kubernetes stores no larger object. */
 const ANSWER_BYTES_MAX = 2 * 1_024 * 1_024;
-const SITE_DIGITS = 8;
 
-/** A short name for this Kubernetes, from its certificate authority. */
-export const siteOf = (accountFolder: string): string =>
-  shortDigest(readOrEmpty(join(accountFolder, "ca.crt"))).slice(0, SITE_DIGITS);
-
-export const nodeFetcherOf =
-  (accountFolder: string): FetchNode =>
-  async (machine) => {
+const objectFetcherOf =
+  (accountFolder: string): FetchObject =>
+  async (kind, name) => {
     const { KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port } = process.env;
     if (!host) return null;
     const origin = `https://${endpointText({ host, port: Number(port) || 443 })}`;
-    const url = `${origin}/api/v1/nodes/${encodeURIComponent(machine)}`;
-    const read = (name: string): Promise<string> => readText(join(accountFolder, name), PEM_LIMIT);
+    const url = `${origin}/api/v1/${kind}/${encodeURIComponent(name)}`;
+    const read = (file: string): Promise<string> => readText(join(accountFolder, file), PEM_LIMIT);
     try {
       const [ca, token] = [await read("ca.crt"), (await read("token")).trim()];
       const answer = await fetch(url, {
@@ -40,10 +36,13 @@ export const nodeFetcherOf =
         tls: { rejectUnauthorized: true, ca },
       });
       const body = parseShaped({}, lenientText(await boundedBody(answer, url, ANSWER_BYTES_MAX)));
-      const nowMs = Date.parse(answer.headers.get("date") ?? "") || Date.now();
-      return { status: answer.status, body, nowMs };
+      return { status: answer.status, body };
     } catch (cause) {
-      const text = `cannot tell whether ${machine} is alive: ${url}: ${failureText(cause)}`;
-      throw new CsiError("UNAVAILABLE", text);
+      throw new CsiError("UNAVAILABLE", `cannot ask Kubernetes: ${url}: ${failureText(cause)}`);
     }
   };
+
+export function kubernetesApiOf(accountFolder: string): KubernetesApi {
+  const authority = shortDigest(readOrEmpty(join(accountFolder, "ca.crt")));
+  return kubernetesApiOver(objectFetcherOf(accountFolder), authority.slice(0, AUTHORITY_DIGITS));
+}

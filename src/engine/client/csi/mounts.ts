@@ -24,6 +24,7 @@ export const MOUNT_TOOLS: readonly string[] = [
   "resize2fs",
   "mount",
   "umount",
+  "dd",
 ];
 /** The exit status of e2fsck after it has corrected all errors. */
 export const CORRECTED = 1;

@@ -8,7 +8,7 @@ import type { AttachProcess, CsiDevices, CsiMounts, StageRecord } from "../../cs
 import { shortDigest } from "../../csi/requests.ts";
 import { pause } from "../../os/pause.ts";
 import { type AttachOptions, spawnAttach } from "./attach-process.ts";
-import { deviceSizeOf } from "./devices.ts";
+import { deviceSizeOf, isReadable } from "./devices.ts";
 import { CORRECTED, LINUX_MOUNTS } from "./mounts.ts";
 import { findTool, runTool } from "./tools.ts";
 
@@ -27,10 +27,11 @@ export const STAND_IN_MOUNTS: CsiMounts = {
 export function openStandInDevices(options: AttachOptions, folder: string): CsiDevices {
   const nbdfuse = findTool("nbdfuse");
   const loops = new Map<string, string>();
+  // A socket's path has at most 107 bytes.
+  const fileOf = (volume: string): string => join(folder, shortDigest(volume).slice(0, 12));
 
   function start({ volume, attachment }: StageRecord): AttachProcess {
-    // A socket's path has at most 107 bytes.
-    const file = join(folder, shortDigest(volume).slice(0, 12));
+    const file = fileOf(volume);
     const socket = `${file}.sock`;
     const child = spawnAttach(options, [volume, "--identity", attachment, "--socket", socket]);
     const ended = Promise.withResolvers<void>();
@@ -74,6 +75,8 @@ export function openStandInDevices(options: AttachOptions, folder: string): CsiD
   return {
     start,
     find: (volume) => loops.get(volume) ?? null,
+    // The loop device would answer from the cache of its file.
+    isWorking: (volume) => isReadable(fileOf(volume)),
     discard: async () => {},
     sizeOf: deviceSizeOf,
   };

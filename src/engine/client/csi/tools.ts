@@ -8,7 +8,7 @@ export function findTool(tool: string): string {
   const path = Bun.which(tool, { PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` });
   if (path !== null) return path;
   throw new EngineError("VOLUME_DEVICE", `${tool} is not installed`, {
-    hint: "the node plugin needs the packages e2fsprogs, kmod, mount and util-linux",
+    hint: "the node plugin needs the packages coreutils, e2fsprogs, kmod, mount and util-linux",
   });
 }
 
