@@ -23,6 +23,18 @@ export const assignmentMutants: readonly Mutant[] = [
   seeded("writes-unassigned", [RULES, "if (assignment === null) return «false»;", "true"]),
   seeded("second-format", [RULES, "isOwn && «answer.isNew === true»", "true"]),
   seeded("stays-new", [RULES, "if («!claim.isNew») return map;", "true"]),
+  seeded("serves-second-kubernetes", [
+    "csi/ownership",
+    "if («!isForeign(volume, site)») return;",
+    "true",
+  ]),
+  seeded("takes-from-operator", ["csi/ownership", "return «assigner === site.name»;", "true"]),
+  seeded("displaced-device-reads", [
+    "attach/failover",
+    "link.isReadOnly && this.offer?.isReadOnly === false",
+    "false",
+  ]),
+  seeded("missed-displacement-reads", ["attach/gateway", "isReadOnly && hadVolume", "false"]),
   tested("replays-fenced-write", "lost write", ["!isFenced(proposed ?? map, lost)", "true"]),
   tested("admits-waiting-write", "waits at the owner", [
     "if («isReassigned») gateways.displace();",

@@ -7,6 +7,8 @@ import { BLOCK_BYTES, type BlockRun, DATA } from "../../wire/volume-messages.ts"
 
 /** The blocks that formatting writes. The users' data follows them. */
 export const FORMAT_BLOCKS = 2;
+/** The Kubernetes that the volume belongs to. */
+export const OWN_SITE = "east";
 export const USED: BlockRange = { first: 0, count: 6 };
 
 /** What an attachment knows of the content that it was given. */
@@ -28,6 +30,10 @@ export class AssignmentLedger {
   private readonly authors = [""];
   /** For each attachment that must not write any more, the epoch of the answer that said so. */
   private readonly barred = new Map<string, number>();
+  /** The Kubernetes of each attachment, or null for an operator's. */
+  private readonly sites = new Map<string, string | null>();
+  /** The attachments that have had the volume, in order. */
+  private readonly assigned: string[] = [];
 
   constructor(report: (invariant: string) => void) {
     this.report = report;
@@ -35,6 +41,36 @@ export class AssignmentLedger {
 
   newValue(author: string): number {
     return this.authors.push(author) - 1;
+  }
+
+  newIdentity(site: string | null, nameOf: (number: number) => string): string {
+    const identity = nameOf(this.sites.size + 1);
+    this.sites.set(identity, site);
+    return identity;
+  }
+
+  /** Notes the assignment in an owner's map. */
+  sees(attachment: string | undefined): void {
+    if (attachment !== undefined && !this.assigned.includes(attachment))
+      this.assigned.push(attachment);
+  }
+
+  /** Judges an assignment that the cluster has confirmed. */
+  took(attachment: string, expected: string | null): void {
+    const site = this.sites.get(attachment);
+    if (site === null) return;
+    if (site !== OWN_SITE) this.report(`V23 ${attachment} gets the volume of another Kubernetes`);
+    else if (expected !== null && this.sites.get(expected) === null)
+      this.report(`V23 ${attachment} takes the volume from the operator's ${expected}`);
+  }
+
+  /** Judges a read of `USED` on a device, whose kernel has cached what the volume was under this attachment. */
+  readOnDevice(attachment: string, data: Uint8Array): void {
+    for (let block = 0; block < USED.count; block++) {
+      const author = this.authors[valueAt(data, block * BLOCK_BYTES)] ?? "";
+      if (this.assigned.indexOf(author) > this.assigned.indexOf(attachment))
+        this.report(`V24 the device of ${attachment} reads a write of its successor ${author}`);
+    }
   }
 
   bar(author: string, epoch: number): void {

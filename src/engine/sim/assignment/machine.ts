@@ -2,17 +2,26 @@
  * A machine that stages a claimed volume as the CSI plugin does: assign, attach, format if the volume is
  * new, flush, `formatted`, use. Its plugin may crash before each step, and then starts over from its
  * record. It is never told that it was given up, and writes on through any node whatever the errors.
+ * An operator's machine takes the same steps by hand, and asks nobody whose volume it is.
  */
 import { EngineError } from "../../base/errors.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
+import { CsiError } from "../../csi/errors.ts";
+import {
+  ATTACHMENT_DIGITS,
+  holdingMachine,
+  newAttachment,
+  type Site,
+} from "../../csi/ownership.ts";
 import type { AssignmentCommand } from "../../volume/assignment/commit.ts";
 import { type CommittedStatus, changeAssignment } from "../../volume/assignment/operator.ts";
-import { mayFormat } from "../../volume/assignment/rules.ts";
+import { claimStatus, mayFormat } from "../../volume/assignment/rules.ts";
 import { DATA, type VolumeMap } from "../../wire/volume-messages.ts";
 import { AttachedClient, connectionIdOf } from "../volume/attached.ts";
 import { ClientHistory } from "../volume/client-history.ts";
 import type { VolumeCluster } from "../volume/cluster.ts";
 import { type Io, type IoRequest, sectorsOf } from "../volume/connection.ts";
+import { PodDevice } from "./device.ts";
 import { type AssignmentLedger, FORMAT_BLOCKS, type Inheritance, USED } from "./ledger.ts";
 
 const STEP_MS = 4_000;
@@ -23,6 +32,14 @@ export type MachineOptions = {
   readonly rng: Prng;
   readonly map: VolumeMap;
   readonly ledger: AssignmentLedger;
+};
+
+export type MachineRole = {
+  readonly name: string;
+  /** The machine's Kubernetes, or null for an operator's machine. */
+  readonly site: Site | null;
+  /** Whether its pod has a device of `volume attach`, in place of connections that it opens again itself. */
+  readonly hasDevice: boolean;
 };
 
 /** The plugin's work. It yields each condition that it waits for. */
@@ -39,18 +56,18 @@ type StagingRecord = {
 export class StagingMachine {
   /** The chance that the plugin crashes before each step. */
   crashChance = 0;
-  private readonly name: string;
+  readonly role: MachineRole;
   private readonly options: MachineOptions;
   /** A history that judges nothing, since the ledger does. */
   private readonly history = new ClientHistory(() => {});
   private record: StagingRecord | null = null;
   private client: AttachedClient | null = null;
   private plugin: { readonly steps: Steps; isReady: () => boolean } | null = null;
-  private recordCount = 0;
+  private device: PodDevice | null = null;
   private generation = 0;
 
-  constructor(name: string, options: MachineOptions) {
-    this.name = name;
+  constructor(role: MachineRole, options: MachineOptions) {
+    this.role = role;
     this.options = options;
   }
 
@@ -66,17 +83,10 @@ export class StagingMachine {
     return this.record?.isMounted === true;
   }
 
-  /** Stages the volume, or finishes doing so. A new record takes it from whoever some node thinks has it. */
+  /** Stages the volume, or finishes doing so. */
   stage(): void {
-    const { cluster, rng, map, ledger } = this.options;
-    if (this.record === null) {
-      const known = cluster.nodeOf(pickRandom(rng, cluster.nodeIds))?.mapOf(map.id);
-      const expected = known?.claim?.assignment?.attachment ?? null;
-      const identity = `${this.name}-${++this.recordCount}`;
-      const inheritance = ledger.inheritanceFrom(expected);
-      this.record = { identity, expected, inheritance, isMounted: false };
-    }
-    this.run(this.staging(this.record));
+    this.record ??= this.newRecord();
+    if (this.record !== null) this.run(this.staging(this.record));
   }
 
   unstage(): void {
@@ -85,7 +95,7 @@ export class StagingMachine {
 
   /** Cuts the power. The machine forgets its record, and its close reaches nobody. */
   reboot(): void {
-    this.disconnect("silent");
+    this.detach("silent");
     this.record = null;
     this.plugin = null;
   }
@@ -94,6 +104,7 @@ export class StagingMachine {
   disconnect(how: "closed" | "silent"): void {
     this.client?.giveUp(how);
     this.client = null;
+    this.device?.cut();
   }
 
   /** The pod sends a request, if the volume is mounted. */
@@ -116,12 +127,42 @@ export class StagingMachine {
 
   /** Lets the plugin go on as far as it can. */
   step(): void {
+    this.device?.step();
     while (this.plugin?.isReady() === true) {
       const { plugin } = this;
       const next = nextChance(this.options.rng, this.crashChance) ? null : plugin.steps.next();
       if (next === null || next.done === true) this.plugin = null;
       else plugin.isReady = next.value;
     }
+  }
+
+  /** Begins to take the volume from whoever some node thinks has it. Returns null if the driver's rules forbid that. */
+  private newRecord(): StagingRecord | null {
+    const { cluster, rng, map, ledger } = this.options;
+    const { name, site } = this.role;
+    const known = claimStatus(
+      cluster.nodeOf(pickRandom(rng, cluster.nodeIds))?.mapOf(map.id) ?? map,
+    );
+    try {
+      if (site !== null)
+        holdingMachine({ ...known, name: map.name, state: "ok", clients: [] }, site);
+    } catch (error) {
+      if (error instanceof CsiError) return null;
+      throw error;
+    }
+    const identity = ledger.newIdentity(site?.name ?? null, (number) =>
+      site === null
+        ? `repair-${name}-${number}`
+        : newAttachment(site, String(number).padStart(ATTACHMENT_DIGITS, "0")),
+    );
+    const expected = known.assignment?.attachment ?? null;
+    return { identity, expected, inheritance: ledger.inheritanceFrom(expected), isMounted: false };
+  }
+
+  private detach(how: "closed" | "silent"): void {
+    this.device?.end(how);
+    this.device = null;
+    this.disconnect(how);
   }
 
   private run(steps: Steps): void {
@@ -133,9 +174,11 @@ export class StagingMachine {
     const { ledger } = this.options;
     const { identity: attachment, expected } = record;
     const hadUserData = ledger.hasUserData;
-    const answer = yield* this.ask({ kind: "assign", expected, attachment, machine: this.name });
+    const machine = this.role.name;
+    const answer = yield* this.ask({ kind: "assign", expected, attachment, machine });
     if (answer === "refused" && !record.isMounted) this.reboot();
     if (typeof answer === "string") return;
+    ledger.took(attachment, expected);
     if (mayFormat(answer, attachment)) {
       if (hadUserData) ledger.report(`V22 ${attachment} formats a volume that has a user's data`);
       const client = this.connected(record);
@@ -152,7 +195,7 @@ export class StagingMachine {
     const wasMounted = record.isMounted;
     record.isMounted = false;
     if (wasMounted) yield* this.succeeds(this.connected(record).submit({ kind: "flush" }));
-    this.disconnect("closed");
+    this.detach("closed");
     // Without a mount, the assignment that this clears may still be on its way.
     const command = {
       kind: "assign",
@@ -183,7 +226,7 @@ export class StagingMachine {
 
   private *succeeds(io: Io): Steps<boolean> {
     const { client } = this;
-    yield this.untilTimeout(() => io.outcome !== null || client?.isAlive !== true);
+    yield this.untilTimeout(() => io.outcome !== null || client?.isAlive === false);
     if (io.outcome === null) this.disconnect("silent");
     return io.outcome?.error === null;
   }
@@ -195,9 +238,13 @@ export class StagingMachine {
   }
 
   private read(record: StagingRecord): Io {
+    const { ledger } = this.options;
     const io = this.connected(record).submit({ kind: "read", range: USED });
     io.onEnd = () => {
-      if (io.outcome?.data) this.options.ledger.read(record.inheritance, io.outcome.data);
+      const data = io.outcome?.data;
+      if (data === undefined) return;
+      ledger.read(record.inheritance, data);
+      if (this.role.hasDevice) ledger.readOnDevice(record.identity, data);
     };
     return io;
   }
@@ -208,14 +255,18 @@ export class StagingMachine {
     return { kind: "write", content: DATA, sectors, value, isFua: false };
   }
 
-  private connected({ identity }: StagingRecord): AttachedClient {
+  private connected({ identity }: StagingRecord): AttachedClient | PodDevice {
     const { cluster, rng, map } = this.options;
+    if (this.role.hasDevice) {
+      this.device ??= new PodDevice(identity, this.options);
+      return this.device;
+    }
     if (this.client?.isAlive === true && !this.client.hasFailed) return this.client;
     this.disconnect("silent");
     this.client = new AttachedClient({
       id: connectionIdOf(identity, ++this.generation),
       // As behind a proxy, different machines may have one address.
-      host: pickRandom(rng, [this.name, "proxy"]),
+      host: pickRandom(rng, [this.role.name, "proxy"]),
       cluster,
       history: this.history,
       map,

@@ -1,9 +1,11 @@
 /**
  * One seed run of a claimed volume. Three machines stage it, take it from each other whether or not the
  * other is dead, and come back, while nodes fail and clients without an assignment try to write.
+ * A machine of a second Kubernetes tries to stage it too, and an operator attaches it by hand.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../base/prng.ts";
+import { newOrigin, type Site } from "../../csi/ownership.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -22,7 +24,7 @@ import { VolumeCluster } from "../volume/cluster.ts";
 import { sectorsOf } from "../volume/connection.ts";
 import { FAST_PAXOS, laneCountsForSeed, randomLimits } from "../volume/seed.ts";
 import { runFor } from "../world/steer.ts";
-import { AssignmentLedger, USED } from "./ledger.ts";
+import { AssignmentLedger, OWN_SITE, USED } from "./ledger.ts";
 import { type MachineOptions, StagingMachine } from "./machine.ts";
 
 const SEED_EVENTS = 2_500;
@@ -32,6 +34,8 @@ const STRANGER = "stranger";
 /** How often a machine may try to stage the volume once the faults have ended. */
 const TRIES_MAX = 8;
 const STAGING_MS = 60_000;
+const PRODUCTION: Site = { name: OWN_SITE, authority: "" };
+const DRILL: Site = { name: "west", authority: "" };
 
 export function runAssignSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0xa551);
@@ -51,7 +55,8 @@ export function runAssignSeed(seed: number, how: SeedOptions = {}): SeedReport {
     cluster.boot();
     const sizeBytes = USED.count * BLOCK_BYTES;
     const answer = pickRandom(rng, ["window", ...ANSWER_MODES]);
-    const map = cluster.create({ name: "v", sizeBytes, answer, claim: "shop/db", isNew: true });
+    const claim = { claim: "shop/db", claimOrigin: newOrigin("request", PRODUCTION), isNew: true };
+    const map = cluster.create({ name: "v", sizeBytes, answer, ...claim });
     const ledger = new AssignmentLedger(
       (invariant) => void world.violations.push({ invariant, at: world.eventCount }),
     );
@@ -60,22 +65,33 @@ export function runAssignSeed(seed: number, how: SeedOptions = {}): SeedReport {
   return runSeed(world, how, { seed, rng, events: SEED_EVENTS, driftMax: 24, begin });
 }
 
+const isInProduction = ({ role }: StagingMachine): boolean => role.site === PRODUCTION;
+
 class AssignmentPart implements SeedPart {
   private readonly options: MachineOptions;
   private readonly machines: StagingMachine[];
+  private readonly namesake: StagingMachine;
+  private readonly operator: StagingMachine;
   /** The percentage of actions that are faults of the cluster. */
   private readonly faultShare: number;
 
   constructor(options: MachineOptions) {
     const { cluster, rng, map, ledger } = options;
     this.options = options;
-    this.machines = ["m1", "m2", "m3"].map((name) => new StagingMachine(name, options));
+    const machineOf = (name: string, site: Site | null): StagingMachine =>
+      new StagingMachine({ name, site, hasDevice: nextChance(rng, 0.5) }, options);
+    this.machines = ["m1", "m2", "m3"].map((name) => machineOf(name, PRODUCTION));
     for (const machine of this.machines) machine.crashChance = pickRandom(rng, [0, 0.05, 0.2]);
+    this.namesake = machineOf("m1", DRILL);
+    this.operator = machineOf(pickRandom(rng, ["m1", "laptop"]), null);
+    this.machines.push(this.namesake, this.operator);
     this.faultShare = pickRandom(rng, [1, 3, 6]);
     ledger.bar(STRANGER, 0);
     cluster.world.addCheck(() => {
-      for (const { writes } of cluster.ownersOf(map.id))
+      for (const { writes, state } of cluster.ownersOf(map.id)) {
         writes.watcher ??= (run) => ledger.admitted(run);
+        ledger.sees(state.map.claim?.assignment?.attachment);
+      }
       for (const machine of this.machines) machine.step();
       return checkOwners(cluster, map.id);
     });
@@ -86,7 +102,9 @@ class AssignmentPart implements SeedPart {
     const roll = nextBelow(rng, 100);
     if (roll < this.faultShare) this.strike();
     else if (roll < 3 * this.faultShare) this.endFaults();
-    else if (roll < 98) this.actOn(pickRandom(rng, this.machines));
+    else if (roll < 94) this.actOn(pickRandom(rng, this.machines.filter(isInProduction)));
+    else if (roll < 95) this.namesake.stage();
+    else if (roll < 98) this.actByHand();
     else this.writeAsStranger();
     for (const machine of this.machines) if (nextChance(rng, 0.4)) machine.use();
   }
@@ -123,12 +141,15 @@ class AssignmentPart implements SeedPart {
   recover(): string | null {
     const { cluster, rng } = this.options;
     const { world, limits } = cluster;
-    const last = new StagingMachine("last", this.options);
+    // It is an operator's, so that it can take the volume from anybody.
+    const last = new StagingMachine({ name: "last", site: null, hasDevice: false }, this.options);
     this.machines.push(last);
     const stages = (triesMax: number): boolean => {
       for (let left = triesMax; left > 0 && !last.isMounted; left--) {
         last.stage();
         runFor(world, STAGING_MS, () => !last.isBusy);
+        // The node that it has asked may not know the present assignment yet.
+        if (!last.hasRecord) runFor(world, limits.leaseMs);
       }
       return last.isMounted;
     };
@@ -157,6 +178,14 @@ class AssignmentPart implements SeedPart {
     else if (roll < 6) machine.disconnect(pickRandom(rng, ["closed", "silent"] as const));
     else if (machine.hasRecord && roll < 12) machine.unstage();
     else if (isWanted || roll < 18 || (machine.hasRecord && !machine.isMounted)) machine.stage();
+  }
+
+  /** The operator seldom takes the volume, and soon gives it back. */
+  private actByHand(): void {
+    const { operator } = this;
+    if (operator.isBusy) return;
+    if (operator.hasRecord) operator.unstage();
+    else if (nextChance(this.options.rng, 0.3)) operator.stage();
   }
 
   /** A plain client, or an attachment that nobody has assigned, tries to write. */
