@@ -15,6 +15,8 @@ const ON_SERVER = `--set-json 'nodeSelector={"kubernetes.io/hostname":"${SERVER}
 const OF_DATABASE = "-l '!app.kubernetes.io/name'";
 /** A Kubernetes has room for one driver, so a test that fails removes its own too. */
 const UNINSTALL = "helm uninstall cairn --wait --cascade foreground";
+const LOGGED_IN = "export CAIRN_CLUSTER=$PWD/outside PATH=$PWD/dist:$PATH";
+const driverAlone = (): string => manualBlock("driverAlone").trim().replace("alpha", "10.77.0.1");
 const NEEDS = `${LAB_NEEDS}, go, FUSE, loop devices`;
 const canRun = canRunLab && Bun.which("go") !== null;
 
@@ -70,6 +72,20 @@ async function installWithNode(space: LabNamespace): Promise<string> {
   const light = "--set nodes=1,resources.requests.cpu=100m";
   await space.must(`${manualBlock("driver").trim()} ${light} ${ON_SERVER}`);
   return "kubectl exec cairn-0 -c cairn -- cairn";
+}
+
+/** Installs the driver for a node on the workstation, and returns the command for that cluster. */
+async function installWithOutsideNode(
+  space: LabNamespace,
+  cleanup: AsyncDisposableStack,
+): Promise<string> {
+  const cairn = `CAIRN_CLUSTER=${space.folder}/outside dist/cairn`;
+  await space.must(`setsid dist/cairn node run --single --dir outside --listen 10.77.0.1 --tls auto \\
+    < /dev/null > outside.log 2>&1 & echo $! > outside.pid`);
+  cleanup.defer(async () => void (await space.must("kill $(< outside.pid)")));
+  await space.until(`${cairn} status`);
+  await space.must(`${LOGGED_IN}; ${driverAlone()} ${ON_SERVER}`);
+  return cairn;
 }
 
 async function startDatabase(space: LabNamespace): Promise<void> {
@@ -132,13 +148,7 @@ labTest("a database's claim is made, grown, snapshotted, restored and deleted", 
 labTest(
   "a pod leaves a machine that is cut off, whose later writes never land",
   async (space, cleanup) => {
-    const cairn = `CAIRN_CLUSTER=${space.folder}/outside dist/cairn`;
-    await space.must(`setsid dist/cairn node run --single --dir outside --listen 10.77.0.1 --tls auto \\
-    < /dev/null > outside.log 2>&1 & echo $! > outside.pid`);
-    cleanup.defer(async () => void (await space.must("kill $(< outside.pid)")));
-    await space.until(`${cairn} status`);
-    await space.must(`export CAIRN_CLUSTER=$PWD/outside PATH=$PWD/dist:$PATH
-    ${manualBlock("driverAlone").trim().replace("alpha", "10.77.0.1")} ${ON_SERVER}`);
+    const cairn = await installWithOutsideNode(space, cleanup);
     await startDatabase(space);
     const old = await machineOf(space);
     const mountOn = async (machine: string): Promise<string[]> =>
@@ -214,3 +224,52 @@ labTest("raw blocks are cloned, and a claim for many writers is told why not", a
   expect(await runOn("copy", "head -c 6 /dev/disk")).toBe("monday");
   await deleteEverything(space, cairn);
 });
+
+labTest(
+  "a second Kubernetes rehearses beside production, and takes over after a disaster",
+  async (space, cleanup) => {
+    const cairn = await installWithOutsideNode(space, cleanup);
+    await startDatabase(space);
+    const volume = await space.must("kubectl get pvc db -o jsonpath='{.spec.volumeName}'");
+    const inSecond = `export KUBECONFIG=/run/lab/second; ${LOGGED_IN}; VOLUME=${volume} NAMESPACE=default`;
+    const second = (script: string): Promise<string> => space.must(`${inSecond}\n${script}`);
+    const notes = `kubectl exec db-0 -- psql -U postgres -qAt -c "select string_agg(note, ' ' order by note) from notes"`;
+    await second(`lab second $KUBECONFIG
+    for image in ${IMAGE} postgres:15 $(docker images --format '{{.Repository}}:{{.Tag}}' | grep sig-storage); do
+      lab push $image m4
+    done
+    ${driverAlone().replace("token create kubernetes", "token create second")}`);
+    cleanup.defer(async () => void (await space.must("lab halt m4")));
+
+    // A plain copy of the PersistentVolume has lost its claim, so the provisioner asks to delete its volume.
+    await space.must(
+      `kubectl get pv ${volume} -o json | jq 'del(.metadata.resourceVersion)' > copy.json`,
+    );
+    await second("kubectl create -f copy.json");
+    await space.until(`${inSecond}; kubectl describe pv $VOLUME`, "belongs to another Kubernetes");
+    const forget = `kubectl patch pv ${volume} -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'
+    kubectl delete pv ${volume} --timeout 2m`;
+    await second(forget);
+
+    await second(`${manualBlock("drill")}\n${manualBlock("database")}`);
+    await sql(space, "insert into notes values ('tuesday')");
+    expect(await second(notes)).toBe("monday");
+    await second(manualBlock("drillEnd"));
+    await space.until(`[ "$(${cairn} volume list --quiet)" = ${volume} ]`);
+
+    const transfer = `LOST=$(cairn volume status $VOLUME | grep -oP 'Kubernetes \\K[0-9a-f-]+')
+    ${manualBlock("transfer")}`;
+    await expect(second(transfer)).rejects.toThrow("is in use on");
+    const old = await machineOf(space);
+    await space.must(`ip link set ${old} down`);
+    await space.until(`${inSecond}\n${transfer}`);
+    await second(`${manualBlock("foundVolume")}\n${manualBlock("database")}`);
+    expect(await second(notes)).toBe("monday tuesday");
+
+    // The first Kubernetes returns, and its claim is deleted.
+    await space.must(`ip link set ${old} up; kubectl delete statefulset/db pvc/db --timeout 5m`);
+    await space.until(`kubectl describe pv ${volume}`, "belongs to another Kubernetes");
+    await space.must(forget);
+    expect(await second(notes)).toBe("monday tuesday");
+  },
+);

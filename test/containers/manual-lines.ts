@@ -23,8 +23,12 @@ export const BLOCKS = {
   driverAlone: "csi.external.addresses",
   database: "POSTGRES_PASSWORD",
   snapshot: "kubectl wait volumesnapshot",
-  restoredClaim: "dataSource",
+  restoredClaim: "kind: VolumeSnapshot, name: monday",
   deadMachine: "out-of-service",
+  drill: "metadata: {name: production}",
+  drillEnd: "pvc/production",
+  transfer: "cairn csi transfer --from",
+  foundVolume: "claimRef: {namespace: $NAMESPACE",
 } as const;
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");

@@ -2,34 +2,44 @@
 
 CERT=/run/lab/cert.pem
 KEY=/run/lab/key.pem
+# The port of the API server, which also names its data and its logs.
+API_PORT=6443
 
 # One certificate is the authority's, the API server's and every client's. Pods call the API server at 10.96.0.1.
-write_kubeconfig() {
+make_certificate() {
   openssl req -x509 -newkey rsa:2048 -nodes -days 30 -keyout $KEY -out $CERT -subj /O=system:masters/CN=lab \
     -addext "subjectAltName=IP:$WORKSTATION,IP:10.96.0.1" 2> /dev/null
+}
+
+write_kubeconfig() {
   install -m 600 /dev/stdin "$KUBECONFIG" << END
 apiVersion: v1
 kind: Config
-clusters: [{ name: lab, cluster: { server: "https://$WORKSTATION:6443", certificate-authority: $CERT } }]
+clusters: [{ name: lab, cluster: { server: "https://$WORKSTATION:$API_PORT", certificate-authority: $CERT } }]
 users: [{ name: lab, user: { client-certificate: $CERT, client-key: $KEY } }]
 contexts: [{ name: lab, context: { cluster: lab, user: lab } }]
 current-context: lab
 END
 }
 
-start_control_plane() { # PROVISIONER
+start_api_server() {
   local client=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0)
-  daemon etcd etcd --data-dir /run/lab/etcd
-  daemon apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --service-cluster-ip-range 10.96.0.0/16 \
+  daemon apiserver-$API_PORT kube-apiserver --etcd-servers http://127.0.0.1:2379 --etcd-prefix /$API_PORT \
+    --secure-port $API_PORT --service-cluster-ip-range 10.96.0.0/16 \
     --advertise-address $WORKSTATION --bind-address $WORKSTATION --authorization-mode RBAC --allow-privileged \
     --tls-cert-file $CERT --tls-private-key-file $KEY --client-ca-file $CERT \
     --kubelet-client-certificate $CERT --kubelet-client-key $KEY --kubelet-preferred-address-types InternalIP \
     --service-account-key-file $KEY --service-account-signing-key-file $KEY --service-account-issuer https://lab
-  wait_for curl -sf --cacert $CERT --cert $CERT --key $KEY "https://$WORKSTATION:6443/readyz"
-  daemon controllers kube-controller-manager "${client[@]}" --service-account-private-key-file $KEY \
+  wait_for curl -sf --cacert $CERT --cert $CERT --key $KEY "https://$WORKSTATION:$API_PORT/readyz"
+  daemon controllers-$API_PORT kube-controller-manager "${client[@]}" --service-account-private-key-file $KEY \
     --root-ca-file $CERT --flex-volume-plugin-dir /run/lab/flex
-  daemon scheduler kube-scheduler "${client[@]}"
-  daemon provisioner bun "$1" "https://$WORKSTATION:6443" $CERT $KEY
+  daemon scheduler-$API_PORT kube-scheduler "${client[@]}"
+}
+
+start_control_plane() { # PROVISIONER
+  daemon etcd etcd --data-dir /run/lab/etcd
+  start_api_server
+  daemon provisioner bun "$1" "https://$WORKSTATION:$API_PORT" $CERT $KEY
   # The times are those that kubeadm sets. No name is forwarded.
   cat > /run/lab/Corefile << END
 .:53 {

@@ -9,6 +9,7 @@ USAGE='usage: lab VERB ...     The machines of Kubernetes are m1, m2 and m3. Doc
   on MACHINE PROGRAM...   run a program there, where the Services and their names work
   halt MACHINE            cut its power
   boot MACHINE            start it again with its disk
+  second KUBECONFIG       start a second Kubernetes with the machine m4, and write its kubeconfig there
 The logs of Docker and Kubernetes are in /run/lab/log.'
 SOURCE=$(dirname "$(realpath "$0")")
 WORKSTATION=10.77.0.1
@@ -98,6 +99,7 @@ do_start() {
   ip route add unreachable default
   echo 1 > /proc/sys/net/ipv4/ip_forward
   do_checkout
+  make_certificate
   write_kubeconfig
   start_docker &
   local docker=$!
@@ -111,8 +113,20 @@ do_start() {
   wait_for kubectl wait --for condition=Ready --timeout 5s "${MACHINES[@]/#/node/}"
 }
 
+# It shares the first one's authority and etcd, and has no DNS.
+do_second() {
+  export KUBECONFIG=$1
+  API_PORT=6444
+  write_kubeconfig
+  start_api_server
+  ip route add 10.244.4.0/24 via "$(address_of m4)"
+  do_boot m4
+  do_push $PAUSE m4
+  wait_for kubectl wait --for condition=Ready --timeout 5s node/m4
+}
+
 case ${1:-}/$# in
-  start/2 | checkout/1 | image/[23] | push/[23] | halt/2 | boot/2 | on/*) "do_$1" "${@:2}" ;;
+  start/2 | second/2 | checkout/1 | image/[23] | push/[23] | halt/2 | boot/2 | on/*) "do_$1" "${@:2}" ;;
   first-process/2) join_cgroups "$2" && exec unshare --cgroup "$SOURCE/machine.sh" "$2" $WORKSTATION ;;
   *) echo "$USAGE" >&2 && exit 2 ;;
 esac

@@ -5,6 +5,7 @@
 import { randomBytes } from "node:crypto";
 import { openSync } from "node:fs";
 import { join } from "node:path";
+import { buildLastRelease, RELEASE_BINARY } from "../../../scripts/built-release.ts";
 import { CHART } from "../../../scripts/containers/write-manifest.ts";
 import { BINARY } from "../../cli/run-cairn.ts";
 import { eventually } from "../../cluster/eventually.ts";
@@ -22,7 +23,7 @@ const [CERT, KEY] = ["kubernetes/cert.pem", "kubernetes/key.pem"];
 /** One certificate is the authority's, the servers' and every client's. */
 const CREDENTIALS = `mkdir kubernetes
 openssl req -x509 -newkey rsa:2048 -nodes -days 30 -keyout ${KEY} -out ${CERT} \\
-  -subj /O=system:masters/CN=lab -addext subjectAltName=IP:10.0.2.2
+  -subj /O=system:masters/CN=lab -addext subjectAltName=IP:10.0.2.2,IP:10.96.0.1
 cat > $KUBECONFIG << END
 apiVersion: v1
 kind: Config
@@ -45,10 +46,16 @@ const CONTROLLERS = {
   controllers: `kube-controller-manager ${CLIENT} --root-ca-file ${CERT} --node-monitor-grace-period 20m \\
     --controllers daemonset,nodelifecycle,persistentvolume-binder,pv-protection,pvc-protection,root-ca-cert-publisher,serviceaccount`,
   scheduler: `kube-scheduler ${CLIENT}`,
-  driver: `env CAIRN_CA=ca-cert.pem cairn csi controller --socket csi.sock --cluster ${ADDRESSES} --token-file token`,
+};
+const SIDECARS = {
   provisioner: `csi-provisioner ${SIDECAR} --extra-create-metadata --default-fstype=ext4`,
   resizer: `csi-resizer ${SIDECAR} --handle-volume-inuse-error=false`,
 };
+
+/** The controller has the service account that its pod would have. */
+const ACCOUNT = `mkdir account; cp ${CERT} account/ca.crt
+kubectl create token cairn-csi-controller --duration 24h > account/token`;
+const IN_KUBERNETES = "KUBERNETES_SERVICE_HOST=10.0.2.2 KUBERNETES_SERVICE_PORT=6443";
 
 /** The steps of "A cluster elsewhere" in docs/reference/csi.md. */
 const ACCESS = `cairn token create kubernetes --grant 'volume:pvc-*:rw' > token
@@ -80,6 +87,7 @@ export class KubernetesGuest {
     const lab = join(import.meta.dir, "../../containers/lab");
     await tool(join(lab, "install.sh"), LAB_TOOLS);
     await tool(join(lab, "install-sidecars.sh"), join(LAB_TOOLS, "csi"));
+    await buildLastRelease();
     const bench = new KubernetesGuest(folder, root, await openGuestNetwork(stack));
     stack.defer(() => bench.kill(...bench.daemons.keys()));
     stack.use(bench.guest);
@@ -121,6 +129,19 @@ export class KubernetesGuest {
       );
   }
 
+  /** Starts the driver's controller from this binary, in place of the one that runs. */
+  async startDriver(binary: string): Promise<void> {
+    await this.kill("driver");
+    this.start(
+      "driver",
+      `env CAIRN_CA=ca-cert.pem ${IN_KUBERNETES} ${binary} csi controller --socket csi.sock \\
+        --cluster ${ADDRESSES} --token-file token --service-account account`,
+    );
+    // The sidecars exit when they lose the socket.
+    await this.kill(...Object.keys(SIDECARS));
+    for (const [name, line] of Object.entries(SIDECARS)) this.start(name, line);
+  }
+
   async kill(...names: string[]): Promise<void> {
     for (const name of names) this.daemons.get(name)?.kill("SIGKILL");
     for (const name of names) await this.daemons.get(name)?.exited;
@@ -136,6 +157,8 @@ export class KubernetesGuest {
     await this.host(ACCESS);
     for (const [name, line] of Object.entries(CONTROLLERS)) this.start(name, line);
     await this.helm(INSTALL);
+    await this.host(ACCOUNT);
+    await this.startDriver(RELEASE_BINARY);
   }
 
   private start(name: string, line: string): void {

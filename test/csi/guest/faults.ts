@@ -1,14 +1,17 @@
 /** What the experiment `csi-guest` does to the plugin, the cluster and the claims. */
+import { BINARY } from "../../cli/run-cairn.ts";
 import type { KubernetesGuest } from "./bench.ts";
 import { IMAGE } from "./machine.ts";
 
 /** A line for the guest. It kills the plugin that serves the disks, which is the first process of its container. */
 export const KILL_PLUGIN = "kill -KILL $(ps -o ppid= -p $(pgrep -of 'cairn volume attach'))";
 
-export async function upgradePlugin(bench: KubernetesGuest, tag: number): Promise<void> {
+/** Replaces both halves of the last release's driver by this tree's. */
+export async function upgradeDriver(bench: KubernetesGuest): Promise<void> {
+  await bench.startDriver(BINARY);
   // Kubernetes ends an old pod at once if that is not ready.
   await bench.until("kubectl get pods | grep -E 'cairn-csi-node.* 2/2 +Running'");
-  await bench.helm(`upgrade --reuse-values --set image=${IMAGE}:${tag}`);
+  await bench.helm(`upgrade --reuse-values --set image=${IMAGE}:2`);
   await bench.host("kubectl rollout status daemonset cairn-csi-node --timeout 15m");
   await bench.until("[ $(kubectl get pods -o name | grep -c cairn-csi-node) = 1 ]");
 }

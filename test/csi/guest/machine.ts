@@ -2,13 +2,14 @@
 import { createHash } from "node:crypto";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { RELEASE_BINARY } from "../../../scripts/built-release.ts";
 import { SHORT_RUN_SETTINGS } from "../../../scripts/tests/runtime.ts";
 import { BINARY } from "../../cli/run-cairn.ts";
 import { LAB_TOOLS } from "../../containers/lab/container-lab.ts";
 import { tool } from "../../volume/volume-cluster.ts";
 
-export const MACHINE_PACKAGES = "containerd,runc,containernetworking-plugins,procps";
-/** The image has two tags, so that an upgrade has something to change. */
+export const MACHINE_PACKAGES = "containerd,runc,containernetworking-plugins,procps,iproute2";
+/** The tag 1 has the last release, and the tag 2 this tree's binary. */
 export const IMAGE = "localhost/cairn";
 const PAUSE = "localhost/pause:1";
 
@@ -33,6 +34,15 @@ cgroupDriver: cgroupfs
 clusterDNS: [127.0.0.1]
 makeIPTablesUtilChains: false
 `,
+  // The guest has no kube-proxy, and the plugin calls the API server at its Service's address.
+  "etc/systemd/system/api-server.socket": `[Socket]
+ExecStartPre=ip address replace 10.96.0.1/32 dev lo
+ListenStream=10.96.0.1:443
+[Install]
+WantedBy=sockets.target
+`,
+  "etc/systemd/system/api-server.service":
+    "[Service]\nExecStart=/lib/systemd/systemd-socket-proxyd 10.0.2.2:6443\n",
   // The kubelet's and containerd's periodic work would take most of the emulated CPU from the pods.
   "etc/systemd/system/system.slice.d/weight.conf": "[Slice]\nCPUWeight=40\n",
   "etc/systemd/system/kubelet.service": `[Unit]
@@ -57,34 +67,43 @@ kill $!; wait; rm /images.tar`;
 async function writeImages(folder: string, archive: string): Promise<void> {
   const at = (path: string): string => join(folder, path);
   for (const path of ["top/usr/local/bin", "top/etc"]) mkdirSync(at(path), { recursive: true });
-  cpSync(BINARY, at("top/usr/local/bin/cairn"));
   symlinkSync("/proc/mounts", at("top/etc/mtab"));
-  await tool("tar", "-cf", at("top.tar"), "-C", at("top"), "usr", "etc");
+  for (const [layer, binary] of Object.entries({ "old.tar": RELEASE_BINARY, "new.tar": BINARY })) {
+    cpSync(binary, at("top/usr/local/bin/cairn"));
+    await tool("tar", "-cf", at(layer), "-C", at("top"), "usr", "etc");
+  }
   symlinkSync(join(LAB_TOOLS, "base.tar"), at("base.tar"));
-  const layers = ["base.tar", "top.tar"];
-  const digests = layers.map(
-    (name) =>
-      `sha256:${createHash("sha256")
-        .update(readFileSync(at(name)))
-        .digest("hex")}`,
-  );
+  const digestOf = (layer: string): string =>
+    `sha256:${createHash("sha256")
+      .update(readFileSync(at(layer)))
+      .digest("hex")}`;
   const settings = {
     PATH: "/usr/local/bin:/usr/sbin:/usr/bin",
     ...{ HOME: "/tmp", CAIRN_IN_IMAGE: "1", ...SHORT_RUN_SETTINGS },
   };
-  const describe = (name: string, entrypoint: string[], tags: string[]): object => {
+  const describe = (name: string, entrypoint: string[], tag: string, top: string): object => {
+    const layers = ["base.tar", top];
     const Env = Object.entries(settings).map((each) => each.join("="));
-    const rootfs = { type: "layers", diff_ids: digests };
+    const rootfs = { type: "layers", diff_ids: layers.map(digestOf) };
     const config = { Entrypoint: entrypoint, Env };
     writeFileSync(at(name), JSON.stringify({ architecture: "amd64", os: "linux", config, rootfs }));
-    return { Config: name, RepoTags: tags, Layers: layers };
+    return { Config: name, RepoTags: [tag], Layers: layers };
   };
   const manifest = [
-    describe("cairn.json", ["cairn"], [`${IMAGE}:1`, `${IMAGE}:2`]),
-    describe("pause.json", ["sleep", "infinity"], [PAUSE]),
+    describe("old.json", ["cairn"], `${IMAGE}:1`, "old.tar"),
+    describe("new.json", ["cairn"], `${IMAGE}:2`, "new.tar"),
+    describe("pause.json", ["sleep", "infinity"], PAUSE, "new.tar"),
   ];
   writeFileSync(at("manifest.json"), JSON.stringify(manifest));
-  const names = ["manifest.json", "cairn.json", "pause.json", ...layers];
+  const names = [
+    "manifest.json",
+    "old.json",
+    "new.json",
+    "pause.json",
+    "base.tar",
+    "old.tar",
+    "new.tar",
+  ];
   await tool("tar", "-chf", archive, "-C", folder, ...names);
 }
 
@@ -98,5 +117,5 @@ export async function prepareMachine(root: string, folder: string): Promise<void
   await writeImages(join(folder, "images"), join(root, "images.tar"));
   const apart = ["unshare", "--mount", "--net", "--pid", "--kill-child"];
   await tool(...apart, "chroot", root, "sh", "-ec", IMPORT);
-  await tool("chroot", root, "systemctl", "enable", "kubelet");
+  await tool("chroot", root, "systemctl", "enable", "kubelet", "api-server.socket");
 }

@@ -6,7 +6,7 @@ import { equal, ok } from "node:assert/strict";
 import { emptyFolder } from "../../cli/run-cairn.ts";
 import { say } from "../../lab/lab.ts";
 import { KubernetesGuest } from "./bench.ts";
-import { growClaim, KILL_PLUGIN, killOwner, upgradePlugin } from "./faults.ts";
+import { growClaim, KILL_PLUGIN, killOwner, upgradeDriver } from "./faults.ts";
 import { createClaim, createPod, pauseOf, stopAndCheck } from "./pods.ts";
 import { liveThroughWorstDay } from "./worst-day.ts";
 
@@ -20,8 +20,9 @@ export async function keepWriting(bench: KubernetesGuest): Promise<string[]> {
     say(figures.at(-1)!);
   };
   await meet("without a fault", async () => {});
+  await meet("when the plugin was upgraded", () => upgradeDriver(bench));
+  await bench.until(`cairn volume status ${volume} | grep 'belongs to the Kubernetes'`);
   await meet("when the plugin was killed", () => guest.run(KILL_PLUGIN));
-  await meet("when the plugin was upgraded", () => upgradePlugin(bench, 2));
   let owner = "";
   await meet("when the volume's owner was killed", async () => {
     owner = await killOwner(bench, volume);

@@ -76,6 +76,26 @@ export async function deleteRawBlocks(bench: KubernetesGuest): Promise<void> {
   say("raw blocks grew, and their pod and claim could be deleted after their volume was");
 }
 
+const RAW_READER = `get() { dd if=/data of=/dev/null bs=4k count=1 iflag=direct status=none; }
+get; echo read
+while get; do sleep 5; done; echo refused; ${REST}`;
+
+/** The pod only reads, so no refused write can tell its device that the volume is gone. */
+export async function takeFromReader(bench: KubernetesGuest): Promise<void> {
+  const volume = await createClaim(bench, "taken", "16Mi", { volumeMode: "Block" });
+  await createPod(bench, "taken", RAW_READER, true);
+  await prints(bench, "taken", "read");
+  const { assignment } = JSON.parse(await bench.host(`cairn volume status ${volume} --json`));
+  await bench.host(`cairn volume assign ${volume} none --expected ${assignment.attachment}`);
+  await prints(bench, "taken", "refused");
+  await deletePod(bench, "taken");
+  await createPod(bench, "taken", RAW_READER, true);
+  await prints(bench, "taken", "read");
+  await deletePod(bench, "taken");
+  await released(bench, volume);
+  say("a pod whose volume was taken could not read, and the next one got a working device");
+}
+
 export async function restartUndrained(bench: KubernetesGuest): Promise<void> {
   const volume = await createClaim(bench, "db", "512Mi");
   const before = (await furtherWrites(bench, "db")).at(-1)!.number;
@@ -94,5 +114,6 @@ export async function liveThroughWorstDay(bench: KubernetesGuest): Promise<void>
   await moveDuringOutage(bench);
   await growFullAndDamaged(bench);
   await deleteRawBlocks(bench);
+  await takeFromReader(bench);
   await restartUndrained(bench);
 }
