@@ -1,5 +1,6 @@
 /** The decisions of `cairn volume attach`, against nodes that a test answers by hand. */
 import { expect, test } from "bun:test";
+import { VOLUME_TAKEN } from "../../src/engine/volume/attach/resume.ts";
 import { BLOCK_BYTES } from "../../src/engine/wire/volume-messages.ts";
 import { Bench, type FakeLink } from "./failover-bench.ts";
 
@@ -343,16 +344,25 @@ test.each([
   expect([b.answer(), b.answer()]).toEqual([["read"], sent]);
 });
 
-test("a further client may write once the volume is free, but not beside a detached writer", () => {
-  const isReadOnlyBeside = (hasWritten: boolean): boolean => {
-    const bench = new Bench();
-    const a = bench.open("a", { isReadOnly: true });
-    if (hasWritten) bench.write(1, 1);
-    a.answer("EPERM");
-    bench.join();
-    bench.open("a");
-    if (a.closed !== null) bench.open("b");
-    return bench.granted.isReadOnly;
-  };
-  expect([isReadOnlyBeside(false), isReadOnlyBeside(true)]).toEqual([false, true]);
+test("a further client may write once the volume is free", () => {
+  const bench = new Bench();
+  bench.open("a", { isReadOnly: true });
+  bench.join();
+  bench.open("a");
+  bench.open("b");
+  expect(bench.granted.isReadOnly).toBe(false);
+});
+
+test("a client whose volume comes back read-only fails, and no further client revives it", () => {
+  const { bench, a } = begun();
+  a.hooks.ended(GONE);
+  expect(bench.open("b", { isReadOnly: true }).answer()).toEqual([]);
+  const range = { first: 1, count: 1 };
+  const { connection } = bench.granted;
+  bench.join();
+  connection.read(range, new Uint8Array(BLOCK_BYTES), 0, (error) =>
+    bench.told.push(`read ${error}`),
+  );
+  expect([bench.failover.failure, bench.told.at(-1)]).toEqual([VOLUME_TAKEN, "read EIO"]);
+  expect(bench.granted).toMatchObject({ refused: VOLUME_TAKEN });
 });

@@ -12,7 +12,7 @@ export const csiTransfer = command({
   summary: "Give volumes to another Kubernetes, after a disaster or a move",
   details:
     "A claim's volume belongs to one Kubernetes, and no other can mount, change or delete it. A Kubernetes goes by the UID of its namespace kube-system, which `volume status` and a waiting pod's event show. Nothing changes while a machine of the former Kubernetes is connected to one of the volumes.",
-  args: [{ name: "name", description: "the volume, unless --from is given", isOptional: true }],
+  args: [{ name: "name", description: "the volume, unless --from is given", optional: true }],
   options: [
     {
       name: "to",

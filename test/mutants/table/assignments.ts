@@ -30,11 +30,15 @@ export const assignmentMutants: readonly Mutant[] = [
   ]),
   seeded("takes-from-operator", ["csi/ownership", "return «assigner === site.name»;", "true"]),
   seeded("displaced-device-reads", [
-    "attach/failover",
+    "volume/attach/failover",
     "link.isReadOnly && this.offer?.isReadOnly === false",
     "false",
   ]),
-  seeded("missed-displacement-reads", ["attach/gateway", "isReadOnly && hadVolume", "false"]),
+  seeded("missed-displacement-reads", [
+    "volume/attach/gateway",
+    "isReadOnly && hadVolume",
+    "false",
+  ]),
   tested("replays-fenced-write", "lost write", ["!isFenced(proposed ?? map, lost)", "true"]),
   tested("admits-waiting-write", "waits at the owner", [
     "if («isReassigned») gateways.displace();",

@@ -133,11 +133,7 @@ export const attachMutants: readonly Mutant[] = [
     "!requests.writes().some(isOrphan)",
     "true",
   ]),
-  decided("read-only-stays", "once the volume is free", ["«isFreed» && !hasWriter", "false"]),
-  decided("detached-writer-returns", "once the volume is free", [
-    "isFreed && «!hasWriter»",
-    "true",
-  ]),
+  decided("read-only-stays", "once the volume is free", ["«isFreed» && joining", "false"]),
   described("alias-not-detached", "a member is one host", ["«barred» ?? all", "undefined"]),
   described("alias-does-not-hold", "a member is one host", ["all.find(holds)", "undefined"]),
   described("alias-is-no-heir", "a member is one host", ["host === nextHolderOf(access)", "false"]),
