@@ -73,7 +73,10 @@ test("an attachment holds a volume from any address, and no other does from its 
   cluster.kill(a);
   runFor(cluster.world, 5_000);
   const moved = join(tag(1, 1, 2), "alpha", c);
-  expect([moved.write(), early.write(), join("plain", "alpha").write()]).toEqual([
+  // The other one was told that it may write, so it loses its connection and learns better on the next.
+  const again = join(tag(2, 1, 2), "proxy");
+  expect(early.client.isAlive).toBe(false);
+  expect([moved.write(), again.write(), join("plain", "alpha").write()]).toEqual([
     "ok",
     "EPERM",
     "EPERM",
@@ -81,7 +84,7 @@ test("an attachment holds a volume from any address, and no other does from its 
   expect(exclusiveStatus(access())).toEqual({ holder: "proxy", detached: [], heir: undefined });
   moved.close();
   expect(access()).toEqual(NO_HOLDER);
-  expect(early.write()).toBe("ok");
+  expect(again.write()).toBe("ok");
 });
 
 test("a restart gets the volume back, and cuts off the process before it", () => {
