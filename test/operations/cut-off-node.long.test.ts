@@ -86,7 +86,13 @@ test.each([0, 400, 900, 1_300, 2_000, 20_000])(
 );
 
 test("a command that a node has sent to a cut-off owner goes on to the new one", () => {
-  const { world, at, cutOff } = claimed();
+  const { world, operations, at, cutOff } = claimed();
+  // A real link that only drops packets does not break for a long time.
+  function* keepLinks(lane: VolumeNode): Task {
+    lane.lost = () => {};
+    yield* sleep(lane.host, 0, "test");
+  }
+  operations.finish(operations.start("hook", () => operations.nodeAt(b)!.inVolumes(keepLinks)));
   cutOff();
   const startMs = world.nowMs;
   expect(at(b, ASSIGN, toMachine("pod"))).toMatchObject({ isCommitted: true });

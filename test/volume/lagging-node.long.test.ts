@@ -38,7 +38,7 @@ test("a lagging node calls no snapshot missing, and says that its list may be ou
   for (const outcome of outcomes)
     expect(outcome).toMatchObject({ reason: { code: expect.stringMatching(/^PAXOS_|^TIMEOUT$/) } });
   using client = RawNbd.dial(`nbd://${live.listen("a").nbd}`);
-  await expect(client.attach("vol0:monday")).rejects.toThrow("has no Paxos quorum to ask");
+  await expect(client.attach("vol0:monday")).rejects.toThrow("does not know the snapshot");
 
   await live.start("b", "c");
   const status = await driver(60_000).request("GET /volumes/:name", monday);
