@@ -81,10 +81,12 @@ test("after a proxy's 502, a watch or a read goes on, and a write has an unknown
   await watching.return(undefined);
   expect((await requestKv(cluster, { method: "GET", path: "k" }, TIMEOUT_MS)).status).toBe(200);
   const unknown = { code: "PAXOS_OUTCOME_UNKNOWN", message: expect.stringContaining("HTTP 502") };
-  await expect(requestKv(cluster, { method: "PUT", path: "k" }, TIMEOUT_MS)).rejects.toMatchObject(
+  // The first client would now begin with the node that has answered.
+  const fresh = clusterOf(proxy, next);
+  await expect(requestKv(fresh, { method: "PUT", path: "k" }, TIMEOUT_MS)).rejects.toMatchObject(
     unknown,
   );
-  await expect(requestCluster(cluster, "POST /drain", TIMEOUT_MS)).rejects.toMatchObject(unknown);
+  await expect(requestCluster(fresh, "POST /drain", TIMEOUT_MS)).rejects.toMatchObject(unknown);
 });
 
 test("a watch dials anew, since the pooled connections may be dead", async () => {
