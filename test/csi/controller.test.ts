@@ -220,7 +220,7 @@ test("a class sets a snapshot schedule, and a request without one keeps the dige
   expect(world.cluster.volume("db").map.schedule).toEqual({ everyMs: 21_600_000, keep: 28 });
   await create(world, claim("old", 32, { parameters: { mirrors: "2" } }));
   const digest = Bun.SHA256.hash('["old",{"mirrors":2},null,null]', "hex").slice(0, 32);
-  expect(world.cluster.volume("old").map.claim?.origin).toBe(`csi:${digest}`);
+  expect(world.cluster.volume("old").map.claim?.origin).toBe(`csi:${digest};site=site1`);
 });
 
 test("a scheduled snapshot can be restored, outlasts a refused deletion, and refuses none", async () => {

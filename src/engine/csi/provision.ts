@@ -5,7 +5,7 @@
 import { type CsiCluster, findVolume } from "./cluster.ts";
 import { CsiError, hasErrorCode, isFinalError, toCsiError, unlessRefused } from "./errors.ts";
 import type { ContentSource, CsiRequests } from "./messages.ts";
-import { isMadeBy, newOrigin, type Site } from "./ownership.ts";
+import { isMadeBy, newOrigin, originOf, type Site } from "./ownership.ts";
 import {
   type ClassSettings,
   claimOf,
@@ -85,7 +85,7 @@ async function tidyUp(removal: Promise<void>): Promise<void> {
 async function removeCopy(cluster: CsiCluster, draft: Draft, parent: Parent): Promise<void> {
   const { name } = draft;
   const found = await findVolume(cluster, name);
-  if (found?.claimOrigin === draft.claimOrigin && found.origin !== null) {
+  if (found?.origin != null && originOf(found).request === originOf(draft).request) {
     const request = cluster.request("DELETE /volumes/:name", {
       name,
       query: { snapshots: "true" },
