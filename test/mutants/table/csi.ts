@@ -36,7 +36,7 @@ export const csiMutants: readonly Mutant[] = [
   {
     name: "csi.finished-copy-deleted",
     test: ["csi/controller", "stays when a repeated call is refused"],
-    edits: [["csi/provision", "found.origin !== null", "true"]],
+    edits: [["csi/provision", "found?.origin != null", "found !== null"]],
   },
   {
     name: "csi.outage-is-gone",
