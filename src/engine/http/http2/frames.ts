@@ -24,7 +24,7 @@ export const SETTING = {
 // biome-ignore format: a table
 export const HTTP2_ERROR = {
   none: 0, protocol: 1, internal: 2, flowControl: 3, streamClosed: 5, frameSize: 6, refused: 7,
-  compression: 9, calm: 11,
+  compression: 9, calm: 11, inadequateSecurity: 12,
 } as const;
 export type Http2ErrorName = keyof typeof HTTP2_ERROR;
 

@@ -8,12 +8,10 @@
 
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { TLS_REQUIRED_HEADER } from "../../calls/fingerprint.ts";
 import type { AccessFields } from "../../http/access.ts";
 import type { Stranger } from "../../http/local-users.ts";
 import {
   bodyBytesOf,
-  errorAnswer,
   failureAnswer,
   type HttpAnswer,
   type HttpHandler,
@@ -34,9 +32,10 @@ import {
   UNREAD_BYTES_MAX,
   UnreadAnswers,
 } from "./client-memory.ts";
-import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
+import { type ConnectionHost, HttpConnection } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
 import { Http2Socket, isHttp2 } from "./http2-socket.ts";
+import { refuseIfPlain } from "./plain-refusal.ts";
 import { startTls } from "./tls-sessions.ts";
 import { limitUnsentBytes } from "./unsent-limit.ts";
 
@@ -97,19 +96,6 @@ export async function listenHttp(
   return new HttpService(at, handle, limits, entrance);
 }
 
-/** The first byte that a TLS client sends (RFC 8446 section 5.1). */
-const TLS_HANDSHAKE = 22;
-
-function plainRefusal(): Uint8Array {
-  const refusal = errorAnswer(
-    "USAGE",
-    "this port requires TLS: use https://",
-    "write https:// in place of http://, or log in again",
-  );
-  const answer = { ...refusal, headers: { ...refusal.headers, [TLS_REQUIRED_HEADER]: "1" } };
-  return Buffer.concat([Buffer.from(headText(answer, answer.body.length, true)), answer.body]);
-}
-
 type Connection = HttpConnection | Http2Socket;
 /** An admitted connection and its client; null if it was refused. */
 type Admitted = {
@@ -155,7 +141,7 @@ class HttpService implements HttpServer, ConnectionHost {
   private readonly beforeTls: Bun.SocketHandler<Admitted> = {
     data: (socket, bytes) => {
       if (this.leavesForNbd(socket, bytes)) return;
-      if (socket.data !== null && bytes[0] !== TLS_HANDSHAKE) socket.write(plainRefusal());
+      if (socket.data !== null) refuseIfPlain(socket, bytes, "json");
       socket.data = null;
     },
   };

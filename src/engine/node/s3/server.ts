@@ -5,6 +5,7 @@
 
 import { adoptSocket, detachSocket } from "../../os/move-socket.ts";
 import { UnreadAnswers } from "../http/client-memory.ts";
+import { refuseIfPlain } from "../http/plain-refusal.ts";
 import { startTls } from "../http/tls-sessions.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { markTransferable } from "../lane/thread-channel.ts";
@@ -38,6 +39,18 @@ const handlers: Bun.SocketHandler<Served | null> = {
     throw error; // our own bug: a connection error closes the socket instead
   },
 };
+
+/** The handlers of a connection's raw bytes on a port with TLS, which look only at the first ones. */
+function beforeTls(isConsole: boolean): Bun.SocketHandler<Served | null> {
+  let isUnread = true;
+  return {
+    ...handlers,
+    data: (raw, bytes) => {
+      if (isUnread) refuseIfPlain(raw, bytes, isConsole ? "json" : "s3");
+      isUnread = false;
+    },
+  };
+}
 
 export class S3Server {
   isClosed = false;
@@ -105,7 +118,8 @@ export class S3Server {
         connection.take(Buffer.from(unread.buffer, unread.byteOffset, unread.length));
       if (this.isClosed || isLast === true) connection.stop();
     };
-    if (await adoptSocket<Served, "buffer">(fd, { ...handlers, open }, true)) await promise;
+    const first = pem === null ? handlers : beforeTls(isConsole);
+    if (await adoptSocket<Served, "buffer">(fd, { ...first, open }, true)) await promise;
     else takeUnread();
     return leaving;
   }

@@ -98,6 +98,8 @@ const OPTION_HEADER_BYTES = 16;
 const OPTION_BYTES_MAX = 64 * 1_024;
 const NAME_BYTES_MAX = 4_096;
 const OPTIONS_MAX = 1_024;
+const TLS_REQUIRED =
+  "this server requires TLS: use nbds://, or in qemu, which has no such URI, the option tls-creds (docs/security.md#tls)";
 /** Input that may wait while an option is being answered. */
 const INPUT_BYTES_MAX = 4 * 1_024 * 1_024;
 const PADDING_BYTES = 124;
@@ -187,7 +189,7 @@ export class Handshake<E extends Export> {
     if (tls?.isRequired === true && !this.isEncrypted && option !== OPTION.abort)
       return option === OPTION.exportName
         ? false
-        : this.refuse(option, OPTION_REPLY.tlsRequired, "this server requires TLS: use nbds://");
+        : this.refuse(option, OPTION_REPLY.tlsRequired, TLS_REQUIRED);
     if (refusal !== undefined && option !== OPTION.abort)
       return option === OPTION.exportName
         ? false
