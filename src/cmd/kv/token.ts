@@ -53,10 +53,10 @@ const create = command({
       name: "certificate",
       type: "flag",
       description:
-        "make no secret: on the etcd port, a client certificate with this common name has the grants",
+        "make no secret: on the etcd port, a client certificate with this common name has the grants; needs tls.clientCa",
     },
   ],
-  errors: ETCD_ERRORS,
+  errors: [...ETCD_ERRORS, "BAD_CONFIG"],
   examples: [
     "cairn token create shop --grant 'kv:shop/*:rw' --grant 'kv:config/*:r'",
     "cairn token create kube-apiserver --certificate --grant 'kv:*:rw'",

@@ -7,6 +7,7 @@
 import { readFileSync, statSync } from "node:fs";
 import { isIP } from "node:net";
 import { resolve } from "node:path";
+import { EngineError } from "../base/errors.ts";
 import { decodeText } from "../base/text.ts";
 import type { AdminAccess } from "../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
@@ -257,4 +258,16 @@ type Serving = {
 export function advertisedUrl(node: Serving, { host, port }: Endpoint): string {
   const isNamed = isWildcard(host) || (node.tls !== null && host === node.listen.peer.host);
   return urlOf(node, { host: isNamed ? node.self.peer.host : host, port });
+}
+
+/** Throws BAD_CONFIG unless the node's etcd port asks for client certificates, without which none has a name. */
+export function mustAskForCertificates(tls: TlsFiles | null, nodeName: string): void {
+  if (tls?.clientCaPorts.includes("etcd") === true) return;
+  throw new EngineError(
+    "BAD_CONFIG",
+    `the etcd port of node ${nodeName} asks for no client certificate, so this token would open nothing`,
+    {
+      hint: 'first set tls.clientCa on every node, with "etcd" in tls.clientCaPorts (docs/security.md#client-certificates), or create a token with a secret',
+    },
+  );
 }

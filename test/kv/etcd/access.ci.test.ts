@@ -55,6 +55,7 @@ describe.skipIf(Bun.which("openssl") === null)(
       cairn token create kube --certificate --grant 'kv:*:rw' > /dev/null`);
       expect(made.status, made.stderr).toBe(0);
       shop = made.stdout.trim();
+      expect((await sh("cairn token list")).stdout).toMatch(/^kube +certificate +kv:\*:rw$/m);
     }, 90_000);
     afterAll(async () => {
       closers.dispose();

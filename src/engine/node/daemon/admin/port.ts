@@ -19,7 +19,7 @@ import { fingerprintOf } from "../../../calls/fingerprint.ts";
 import { REAL_CLOCK } from "../../../calls/task-deps.ts";
 import { hasLogKey } from "../../../config/log-key.ts";
 import { portableConfig } from "../../../config/portable.ts";
-import { accessRulesOf } from "../../../config/security-config.ts";
+import { accessRulesOf, mustAskForCertificates } from "../../../config/security-config.ts";
 import { witnessPolicyBytes } from "../../../config/witness-config.ts";
 import { taskOf, toPromise } from "../../../host/task.ts";
 import type { AdminAccess } from "../../../http/access.ts";
@@ -172,13 +172,15 @@ export function adminView(parts: DaemonState): AdminView {
         parts.requireServices().etcd.forAdmin((etcd) => etcd.answerAdmin(request)),
       "GET /tokens": ({ request }) =>
         parts.requireServices().etcd.forAdmin(({ store }) => listTokens(store, request)),
-      "POST /tokens": ({ body: { name, grants = [], certificate } }) =>
-        parts
+      "POST /tokens": ({ body: { name, grants = [], certificate } }) => {
+        if (certificate) mustAskForCertificates(config.node.tls, config.node.self.name);
+        return parts
           .requireServices()
           .etcd.forAdmin(({ store }) =>
             createToken(store, name, grants, certificate ? null : random(32)),
           )
-          .then(logToken("created", grants.join())),
+          .then(logToken("created", grants.join()));
+      },
       "POST /tokens/rotate": ({ body: { name, finish } }) =>
         parts
           .requireServices()
