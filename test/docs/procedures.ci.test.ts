@@ -19,6 +19,18 @@ const withOneSurvivor = (printed: string): string =>
 
 const TARGETS_UP = `curl -s 127.0.0.1:9090/api/v1/targets | jq '[.data.activeTargets[] | select(.health == "up")] | length' | grep -x 6`;
 
+const NEW_KEY = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365";
+const CERTIFY = `mkdir trust; ${NEW_KEY} -subj /CN=ours -keyout ca-key.pem -out trust/ca-cert.pem
+for host in alpha beta gamma; do
+  ${NEW_KEY} -CA trust/ca-cert.pem -CAkey ca-key.pem -subj /CN=$host -addext basicConstraints=CA:FALSE \\
+    -addext subjectAltName=DNS:$host -keyout $host/tls.key -out $host/tls.crt
+done
+# With only the new authority, the first node would lose sight of the others, so it is left as it is.
+on alpha 'cp alpha/tls.* trust/ca-cert.pem /var/lib && chown cairn /var/lib/tls.*'
+if on alpha cairn node install --tls-cert /var/lib/tls.crt --tls-key /var/lib/tls.key \\
+  --tls-ca /var/lib/ca-cert.pem --timeout 3s 2> said; then exit 1; fi
+grep 'nothing has changed' said; grep 'also a former one' said`;
+
 /** Each procedure: its name, what happens before it, its page and heading, and what must hold afterwards. */
 const PROCEDURES: readonly (readonly [string, string, string, string, string])[] = [
   [
@@ -78,6 +90,15 @@ const PROCEDURES: readonly (readonly [string, string, string, string, string])[]
     "Restore a cluster",
     `has_data; on beta grep User=cairn /etc/systemd/system/cairn.service
     on beta 'systemctl stop cairn; rm -r /var/lib/cairn; cairn node install'; has_data`,
+  ],
+  [
+    "the nodes change to certificates of another authority, one at a time",
+    CERTIFY,
+    "docs/reference/by-hand.md",
+    "Change to certificates of your own",
+    `has_data; for host in alpha beta gamma; do
+      curl -fsS --cacert trust/ca-cert.pem https://$host:7102/livez; on $host cairn status
+    done`,
   ],
 ];
 

@@ -67,6 +67,8 @@ type FoundCluster = Omit<ClientCluster, "nodes" | "trust"> & {
 
 /** The timeout for asking nodes where they and the others are. A running node answers within milliseconds. */
 export const LOCATE_MS = 2_000;
+const BOTH_AUTHORITIES =
+  "While only some nodes have changed, that file must hold both authorities.";
 const OVERRIDDEN_TOKEN_HINT =
   "the token came from CAIRN_TOKEN, which goes before a saved one: correct it, or run `unset CAIRN_TOKEN`";
 
@@ -154,8 +156,8 @@ async function fromLogin(name: string): Promise<FoundCluster> {
         ? `if the cluster was installed anew or has a new token, log in again: \`${again}\``
         : OVERRIDDEN_TOKEN_HINT,
     authority: login.isPinned
-      ? `if the cluster has a new authority, run \`${again} --ca FILE\` with it; an administrator gets that file from \`cairn tls ca\`. ${MISSING_INTERMEDIATE}`
-      : `if the cluster has a new authority, log in again: \`${again}\`, with --ca FILE if that is your own. ${MISSING_INTERMEDIATE}`,
+      ? `if the cluster has a new authority, run \`${again} --ca FILE\` with it; an administrator gets that file from \`cairn tls ca\`. ${BOTH_AUTHORITIES} ${MISSING_INTERMEDIATE}`
+      : `if the cluster has a new authority, log in again: \`${again}\`, with --ca FILE if that is your own. ${BOTH_AUTHORITIES} ${MISSING_INTERMEDIATE}`,
   };
   return { ...cluster, login: name, access: accessOfLogin(login), hints };
 }

@@ -60,11 +60,18 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
   switch (step.kind) {
     case "drain": {
       const words = ["node", "drain", plan.trial.node.self.name, "--cluster", dir];
+      // The nodes that have already changed their certificates are known only to the new settings.
+      const { tls } = plan.trial.node;
+      const caPath = tls?.auto === null ? tls.ca : null;
+      const first =
+        caPath === null
+          ? ""
+          : `${caPath} must hold the authority of every node, also a former one while a node still has it; otherwise `;
       const drain = (): void => {
-        const failure = failureOf(...words, "--timeout", `${timeoutMs}ms`);
+        const failure = failureOf([...words, "--timeout", `${timeoutMs}ms`], caPath);
         if (failure === null) return;
         throw new EngineError("NOT_READY", `nothing has changed, since ${failure}`, {
-          hint: "repair what `cairn doctor` finds, or raise --timeout; to go on without a drain, which may stop the cluster, first run `systemctl stop cairn`",
+          hint: `${first}repair what \`cairn doctor\` finds, or raise --timeout; to go on without a drain, which may stop the cluster, first run \`systemctl stop cairn\``,
         });
       };
       return ["wait until the cluster can do without this node", drain];

@@ -51,9 +51,9 @@ export function tryTool(...words: string[]): string | null {
   }
 }
 
-/** Runs a command of this binary. Returns the message of its error, or null if it succeeds. */
-export function failureOf(...words: string[]): string | null {
-  const env = Object.fromEntries(CHILD_ENVIRONMENT);
+/** Runs a command of this binary, which trusts `caPath` if given. Returns its error's message, or null if it succeeds. */
+export function failureOf(words: readonly string[], caPath: string | null): string | null {
+  const env = { ...Object.fromEntries(CHILD_ENVIRONMENT), ...(caPath && { CAIRN_CA: caPath }) };
   const { success, stdout, stderr } = Bun.spawnSync([process.execPath, ...words, "--json"], {
     env,
   });
