@@ -138,10 +138,13 @@ browserTest("the downloaded authority and the script reach a node with TLS", asy
     readFileSync(join(home, "ca-cert.pem"), "utf8").trim(),
   );
   const script = (await copy("aws ")).replace("YOUR-SECRET-KEY", root.secretKey);
+  const another = join(home, ".mc/certs/CAs/ca-cert.pem");
+  await Bun.write(another, "another cluster's");
   // The shell may still have the token of an earlier temporary key.
   expect(await output(`export AWS_SESSION_TOKEN=old\n${script}\nmc ls cairn`)).toMatch(
     / docs\n.* docs\/\n/s,
   );
+  expect(readFileSync(another, "utf8")).toBe("another cluster's");
 });
 
 browserTest("the script of a provider's temporary key works until the sign-out", async () => {
@@ -164,8 +167,7 @@ browserTest("the lines of a new key are all that a client needs beside the addre
   await page.getByLabel("Admin token").fill(ADMIN_TOKEN);
   await press(page, "Sign in");
   await open("Connect");
-  const list = /^export S3_ENDPOINT.*|^aws .*/gm;
-  const script = (await copy("aws ")).match(list)!.join("\n");
+  const script = (await copy("aws ")).replace(/^(export AWS_\w*ACCESS_KEY|mc ).*/gm, "");
   await open("Keys");
   await press(page, "Create key");
   await page.getByLabel("Bucket, or").fill("docs");

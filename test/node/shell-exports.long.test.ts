@@ -18,7 +18,8 @@ test("on a terminal `up` prints a summary, and `env` the variables of `up --run`
     AWS_ENDPOINT_URL: variables["S3_ENDPOINT"],
     AWS_SESSION_TOKEN: "",
   });
-  const unshown = names.filter((name) => !shown.includes(variables[name]!));
+  const isConstant = (name: string): boolean => /_REGION$|^RCLONE_(?!.*ENDPOINT)/.test(name);
+  const unshown = names.filter((name) => !isConstant(name) && !shown.includes(variables[name]!));
   expect(unshown).toEqual(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DATA_PATH"]);
   expect(shown).not.toContain('"event"');
 

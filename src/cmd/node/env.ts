@@ -18,7 +18,7 @@ import { listedCluster } from "../../engine/client/discover.ts";
 import { findGateway, isSkewed } from "../../engine/client/find-gateway.ts";
 import { findDirectUrl } from "../../engine/client/reach.ts";
 import { withRetries } from "../../engine/client/retry.ts";
-import { exportedVariables, trustVariables } from "../access/client-variables.ts";
+import { staleVariables, trustVariables } from "../access/client-variables.ts";
 import { command } from "../cli/spec.ts";
 import { awsVariables } from "./aws-variables.ts";
 
@@ -65,7 +65,7 @@ export const envCommand = command({
   printsSecret: true,
   summary: "Print a cluster's addresses and keys as exports for a shell",
   details:
-    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. An address that cannot be reached from here is left empty. aws then goes to the cluster and never to Amazon, also in releases that ignore AWS_ENDPOINT_URL. With a login or --tls auto, it also gives aws, etcdctl and curl the authority and the token. NBD_TLS_DIR is for the `tls-certificates` of an NBD URI, and the `dir` of QEMU. The S3 key is the root key, so keep the output secret.',
+    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. An address that cannot be reached from here is left empty. aws then goes to the cluster and never to Amazon, also in releases that ignore AWS_ENDPOINT_URL. With a login or --tls auto, it also gives the authority to aws, boto3, mc, rclone, restic, etcdctl and curl, which go on trusting public servers, and the token to etcdctl. rclone gets the remote `cairn:`. NBD_TLS_DIR is for the `tls-certificates` of an NBD URI, and the `dir` of QEMU. The S3 key is the root key, so keep the output secret.',
   args: [],
   options: [],
   errors: ["NOT_FOUND", "NOT_READY", "NOT_ALLOWED", "UNAVAILABLE"],
@@ -121,7 +121,7 @@ export const envCommand = command({
     const lines = Object.entries(variables).map(
       ([name, value]) => `export ${name}=${shellQuote(value)}`,
     );
-    const stale = exportedVariables().filter((name) => !(name in variables));
+    const stale = staleVariables(variables);
     if (stale.length > 0) lines.push(`unset ${stale.join(" ")}`);
     await ctx.answer(variables, lines.join("\n"));
   },

@@ -16,7 +16,7 @@ import { formatUpLine } from "../../engine/node/up/node-lines.ts";
 import { makeFolder, resolveDirOption } from "../../engine/os/make-folder.ts";
 import { startCommand } from "../../engine/os/start-command.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
-import { exportedVariables } from "../access/client-variables.ts";
+import { exportedVariables, staleVariables, trustVariables } from "../access/client-variables.ts";
 import { makeStdoutPrivate } from "../cli/out.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -415,6 +415,8 @@ async function runCommand(
 ): Promise<number> {
   // Point the command at this cluster, and not at another that is running or named in the environment.
   for (const name of exportedVariables()) delete process.env[name];
+  const isSecure = ready.nodes[0]?.admin.startsWith("https:") === true;
+  const { resolveCluster } = await import("../../engine/client/cluster.ts");
   const env = {
     ...clientVariables(
       dir,
@@ -423,8 +425,10 @@ async function runCommand(
       ready.nodes.map(({ etcd }) => etcd),
     ),
     ...(await awsVariables(ready.nodes[0]?.s3 ?? "", logLine)),
+    ...(isSecure && (await trustVariables(await resolveCluster(dir), Bun.hash(dir).toString(16)))),
     CAIRN_READY: JSON.stringify(ready),
   };
+  for (const name of staleVariables(env)) delete process.env[name];
   const status = await new UserCommand(["/bin/sh", "-c", text], { env, signal, ownPids }).ended;
   return signal.aborted ? 0 : status; // the signal decides the status
 }

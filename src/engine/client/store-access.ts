@@ -11,6 +11,7 @@ import { CONFIG_LIMIT, readTextSync } from "../os/read-whole.ts";
 import { stateFolder } from "../os/state-folder.ts";
 import { fileError } from "../os/write-file.ts";
 import type { S3Credentials } from "../s3/api/auth/keys.ts";
+import { folderNameOf } from "../s3/api/client-settings.ts";
 import { EXPORTED_VARIABLE } from "./addresses.ts";
 
 /** In the host name of an endpoint, this stands for the bucket, which is then not in the path. */
@@ -32,9 +33,6 @@ type Section = Map<string, string>;
 /** The value of the first of these environment variables that is set and not empty. */
 const fromEnvironment = (...names: readonly string[]): string | undefined =>
   names.map((name) => process.env[name]).find((value) => value !== undefined && value !== "");
-
-/** The name of a folder for the files with which aws finds one endpoint. */
-export const folderNameOf = (endpoint: string): string => endpoint.replace(/[^\w.]+/g, "-");
 
 /**
  * The endpoint in the environment. For a cluster without a login or TLS, `cairn env` sets AWS_ENDPOINT_URL

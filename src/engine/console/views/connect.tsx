@@ -2,33 +2,28 @@
  * How to connect a client to this node.
  */
 import type { JSX } from "preact";
-import { shellQuote } from "../../base/text.ts";
-import type { ConsoleInfo } from "../../node/console/about.ts";
-import { REGION } from "../../s3/api/auth/keys.ts";
+import { settingsScript } from "../../s3/api/client-settings.ts";
+import { sendXhr } from "../api/send.ts";
 import { fetchAbout, requireSession } from "../api/session.ts";
 import { Await, Command, Copyable, Section, timeText } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
 
-function connectScript({ s3, hasOwnAuthority }: ConsoleInfo): string {
-  const trust = hasOwnAuthority ? " --ca-bundle ca-cert.pem" : "";
-  const copy = hasOwnAuthority
-    ? "mkdir -p ~/.mc/certs/CAs && cp ca-cert.pem ~/.mc/certs/CAs/\n"
-    : "";
+type Connection = { readonly s3: string | null; readonly authority: string | null };
+
+async function fetchConnection(): Promise<Connection> {
+  const { s3, hasOwnAuthority } = await fetchAbout();
+  const answer = hasOwnAuthority ? await sendXhr("GET", "ca-cert.pem", {}) : null;
+  return { s3, authority: answer?.responseText ?? null };
+}
+
+function connectScript(url: string, authority: string | null): string {
   const { accessKey, secretKey, sessionToken } = requireSession();
   // A person from a provider has no other key than this temporary one.
-  const secret = sessionToken
-    ? `${shellQuote(secretKey)}\nexport AWS_SESSION_TOKEN=${shellQuote(sessionToken)}`
-    : "YOUR-SECRET-KEY\nunset AWS_SESSION_TOKEN";
+  const key = sessionToken ? { secretKey, sessionToken } : { secretKey: "YOUR-SECRET-KEY" };
   const alias = sessionToken
-    ? `export MC_HOST_cairn="${s3?.replace("//", () => "//$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY:$AWS_SESSION_TOKEN@")}"`
-    : 'mc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"';
-  return `export S3_ENDPOINT=${shellQuote(s3 ?? "")}
-export AWS_ACCESS_KEY_ID=${shellQuote(accessKey)}
-export AWS_SECRET_ACCESS_KEY=${secret}
-export AWS_REGION=${REGION}
-
-aws --endpoint-url "$S3_ENDPOINT"${trust} s3 ls
-${copy}${alias}`;
+    ? `export MC_HOST_cairn="${url.replace("//", () => "//$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY:$AWS_SESSION_TOKEN@")}"`
+    : 'unset MC_HOST_cairn\nmc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"';
+  return `${settingsScript({ url, accessKey, ...key, authority })}\n\naws s3 ls\n${alias}`;
 }
 
 export function Connect(): JSX.Element {
@@ -45,12 +40,13 @@ export function Connect(): JSX.Element {
           , and ends earlier if you sign out, or 10 s after you close this tab.
         </p>
       )}
-      <Await for={useLoad(fetchAbout)}>
-        {(about) => (
+      <Await for={useLoad(fetchConnection)}>
+        {({ s3, authority }) => (
           <>
-            {about.hasOwnAuthority && (
+            {authority !== null && (
               <p class="note warn">
-                Every client must trust this cluster's own certificate authority.{" "}
+                Every client must trust this cluster's own certificate authority. The script below
+                sees to that in its shell, for aws, boto3, mc, rclone, restic and curl.{" "}
                 <a href="ca-cert.pem" download="ca-cert.pem">
                   Download ca-cert.pem
                 </a>
@@ -58,7 +54,11 @@ export function Connect(): JSX.Element {
                 <Command line="cairn tls ca" /> prints.
               </p>
             )}
-            <Copyable text={connectScript(about)} />
+            {s3 === null ? (
+              <p>This node has no S3 port.</p>
+            ) : (
+              <Copyable text={connectScript(s3, authority)} />
+            )}
           </>
         )}
       </Await>
