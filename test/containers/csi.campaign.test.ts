@@ -7,7 +7,7 @@ import { $ } from "bun";
 import { ContainerLab, canRunLab, LAB_NEEDS } from "./lab/container-lab.ts";
 import { installCsiParts, SERVER } from "./lab/csi-parts.ts";
 import { LabNamespace } from "./lab/namespace.ts";
-import { manualBlock, notesLines } from "./manual-lines.ts";
+import { manualBlock, notesLines, scheduledSnapshotObjects } from "./manual-lines.ts";
 
 const TEST_MS = 1_800_000;
 const IMAGE = "registry.example.com/cairn:1";
@@ -143,6 +143,24 @@ labTest("a database's claim is made, grown, snapshotted, restored and deleted", 
     "has registered",
   );
   expect(log).toContain("waiting for this machine's running plugin to end");
+});
+
+labTest("a scheduled snapshot is restored by the objects of the reference", async (space) => {
+  const cairn = await installWithNode(space);
+  await startDatabase(space);
+  const volume = await space.must("kubectl get pvc db -o jsonpath='{.spec.volumeName}'");
+  await space.must(`${cairn} volume set ${volume} --snapshot-schedule 6h:28`);
+  const listing = await space.until(`${cairn} volume snapshot list ${volume}`, "auto-");
+  await sql(space, "insert into notes values ('tuesday')");
+  const objects = scheduledSnapshotObjects()
+    .replace("VOLUME:SNAPSHOT", `${volume}:${/auto-\S+/.exec(listing)![0]}`)
+    .replaceAll("namespace: default", `namespace: ${space.name}`);
+  await space.must(`echo ${$.escape(objects)} | kubectl apply -f -
+    ${manualBlock("restoredClaim").replace("name: monday", "name: rescue")}`);
+  expect(await notesOf(space)).toBe("monday");
+  await space.must("kubectl delete volumesnapshot/rescue volumesnapshotcontent/rescue");
+  expect(await space.must(`${cairn} volume snapshot list ${volume}`)).toContain("auto-");
+  await deleteEverything(space, cairn);
 });
 
 labTest(

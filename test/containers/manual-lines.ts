@@ -56,6 +56,9 @@ export const podExample = (language: string, words: string): string =>
     words,
   );
 
+export const scheduledSnapshotObjects = (): string =>
+  only(fencedBlocks(read("docs/reference/csi.md"), "yaml"), "a block of YAML");
+
 /** The command in a sentence of the chart's reference that begins with these words. */
 export const inlineCommand = (words: string): string =>
   only(
