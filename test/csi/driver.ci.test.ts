@@ -164,6 +164,23 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     expect([ownMounts(), readdirSync(at("m1"))]).toEqual([[], ["plugin.lock"]]);
   });
 
+  test("an aborted ext4 is mounted anew for the next pod, once the old one has left", async () => {
+    const db = use("pvc-aborted");
+    const next = { ...db, path: `${db.path}-next` };
+    await controller.ok("CreateVolume", claim("pvc-aborted"));
+    await mount(m1, db);
+    writeFileSync(join(db.path, "file"), "monday", { flush: true });
+    Bun.spawnSync(["mount", "-o", "remount,abort", db.stagingPath]);
+    expect(() => writeFileSync(join(db.path, "other"), "")).toThrow(/EROFS|EIO/);
+    expect((await m1.call("NodePublishVolume", next)).message).toContain("delete that pod");
+    await m1.ok("NodeUnpublishVolume", db);
+    await m1.ok("NodePublishVolume", next);
+    writeFileSync(join(next.path, "other"), "tuesday", { flush: true });
+    expect(readFileSync(join(next.path, "file"), "utf8")).toBe("monday");
+    await unmount(m1, next);
+    await controller.ok("DeleteVolume", db);
+  });
+
   test("raw blocks are cloned into a larger claim, and move only off a Node that is given up", async () => {
     const [first, moved] = [use("pvc-raw", RAW_BLOCKS), use("pvc-raw", RAW_BLOCKS, "m2")];
     const write = async (path: string, text: string): Promise<void> => {

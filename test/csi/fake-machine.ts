@@ -33,6 +33,8 @@ export class FakeMachine {
   isUnreadable = false;
   /** Whether the mounted file system has noted errors, which the check before a mount repairs. */
   hasErrors = false;
+  /** Whether errors have stopped the mounted file system, which then takes no write until its next mount. */
+  isAborted = false;
   /** While this is set, a stopped process cannot flush, and so does not exit. */
   isCutOff = false;
   private deviceCount = 0;
@@ -58,6 +60,7 @@ export class FakeMachine {
   /** What a pod reaches at a path. Throws if it could not write there. */
   contentAt(path: string): Content {
     const volume = this.volumeOf(this.mountAt(path)?.device);
+    if (this.isAborted) throw failure("read-only file system");
     if (this.cluster.status(volume)["isNew"]) this.harm.push(`${volume} is used while it is new`);
     return this.writable(volume);
   }
@@ -104,7 +107,9 @@ export class FakeMachine {
         step("mount", () => {
           const { fileSystemBytes } = this.writable(this.volumeOf(device));
           if (this.isUnreadable || fileSystemBytes === 0) throw failure("bad superblock");
+          if (this.mounts.some((each) => each.device === device)) throw failure("in use");
           this.hasErrors = false;
+          this.isAborted = false;
           add(
             path,
             device,
@@ -114,6 +119,7 @@ export class FakeMachine {
               .findLast((each) => /^r[ow]$/.test(each)) === "ro",
           );
         }),
+      isWorking: () => step("sync", () => !this.isAborted),
       grow: (device) =>
         step("resize2fs", () => {
           if (this.hasErrors) throw failure("permission denied");

@@ -149,6 +149,20 @@ test("a new pod never gets a device that has failed under its running process", 
   expect([world.harm, m1.contentAt("/pod/next").data]).toEqual([[], ["precious"]]);
 });
 
+test("a new pod never gets a file system that errors have stopped", async () => {
+  const world = await written();
+  const { m1 } = world.machines;
+  const next = { ...DB, path: "/pod/next" };
+  m1.isAborted = true;
+  for (const _ of [1, 2])
+    expect((await world.call("m1", "NodePublishVolume", next)).message).toEndWith(
+      "a pod still has it at /pod/db; delete that pod",
+    );
+  await world.ok("m1", "NodeUnpublishVolume", DB);
+  await world.ok("m1", "NodePublishVolume", next);
+  expect([world.harm, m1.contentAt("/pod/next").data]).toEqual([[], ["precious"]]);
+});
+
 test("a machine that was displaced never gives a pod its old mount again", async () => {
   const world = await written();
   const { m1 } = world.machines;

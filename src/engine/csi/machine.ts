@@ -70,6 +70,8 @@ export type CsiMounts = {
   format(device: string): Promise<void>;
   /** Checks the device's ext4, and mounts it. */
   mount(device: string, path: string, flags: readonly string[]): Promise<void>;
+  /** Flushes a mounted ext4. The result is false if errors have made it read-only, or have shut it down. */
+  isWorking(path: string): Promise<boolean>;
   /** Grows a mounted ext4 to the size of its device. */
   grow(device: string): Promise<void>;
   /** Creates the target, and binds the source to it. */

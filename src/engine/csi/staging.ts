@@ -103,8 +103,8 @@ export class VolumeStaging {
   }
 
   /**
-   * Has the cluster confirm an earlier staging. One that has lost its assignment or its device is
-   * released, since the kernel's cache of it may be out of date.
+   * Has the cluster confirm an earlier staging. One that has lost its assignment, its device or its
+   * file system is released, since the kernel's cache of it may be out of date.
    */
   private async confirm(volume: string, path: string, use: VolumeUse): Promise<Assigned | null> {
     const record = await this.deps.records.read(volume);
@@ -114,10 +114,17 @@ export class VolumeStaging {
         throw new CsiError("ALREADY_EXISTS", `${volume} is staged here in the other volumeMode`);
       const request = this.swap(record, record.attachment);
       const answer = await unlessRefused(request, "VOLUME_ASSIGNED", "NOT_FOUND");
-      if (answer !== null && (await this.supervisor.isWorking(record))) return { record, answer };
+      if (answer !== null && (await this.isWorking(record, path))) return { record, answer };
     }
     await this.release(record, path);
     return null;
+  }
+
+  /** An ext4 that errors have stopped takes no write until it is mounted anew, even if its device works again. */
+  private async isWorking(record: StageRecord, path: string): Promise<boolean> {
+    const { mounts } = this.deps;
+    if (!(await this.supervisor.isWorking(record))) return false;
+    return (await mounts.at(path)) === null || (await mounts.isWorking(path));
   }
 
   private async assign(volume: string, { isBlock }: VolumeUse): Promise<Assigned> {
@@ -187,14 +194,16 @@ export class VolumeStaging {
 
   private async release({ volume, attachment, isBlock }: StageRecord, path: string): Promise<void> {
     const { mounts, devices, records } = this.deps;
-    if ((await mounts.at(path)) !== null) await mounts.unmount(path);
-    const device = devices.find(volume);
-    const [user] = device === null ? [] : await mounts.of(device);
+    const [staged, device] = [await mounts.at(path), devices.find(volume)];
+    const users = device === null ? [] : await mounts.of(device);
+    const user = users.find(({ point }) => point !== staged?.point);
     if (user !== undefined)
       throw new CsiError(
         "UNAVAILABLE",
-        `${volume} cannot leave its device while it is mounted at ${user.point}; delete that pod`,
+        `${volume} must be unmounted before it can be used again, but a pod still has it at ${user.point}; delete that pod`,
       );
+    // A refusal has left the staging in place, since the next try must find the same failure there.
+    if (staged !== null) await mounts.unmount(path);
     // A container that mounts the machine's root has its own copy of the mount, which keeps the device
     // open. Linux drops such copies when their folder is removed, and the kubelet would do that too late.
     if (!isBlock) await mounts.removeTarget(path);

@@ -111,6 +111,16 @@ export const csiMutants: readonly Mutant[] = [
     edits: [["csi/staging", "await this.supervisor.isWorking(record)", "true"]],
   },
   {
+    name: "csi.binds-aborted-file-system",
+    test: ["csi/node", "a new pod never gets a file system"],
+    edits: [["csi/staging", "await mounts.isWorking(path)", "true"]],
+  },
+  {
+    name: "csi.e2fsck-replays-journal",
+    test: ["csi/mounts", "never sees a journal"],
+    edits: [["csi/mounts", "await replayJournal(device, path);", ""]],
+  },
+  {
     name: "csi.deletes-volume-in-use",
     test: ["csi/controller", "a volume is not deleted while"],
     edits: [["csi/controller", "machine !== null", "false"]],

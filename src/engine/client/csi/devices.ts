@@ -16,7 +16,7 @@ import {
   savedPidPath,
 } from "../attach/device.ts";
 import { type AttachOptions, spawnAttach } from "./attach-process.ts";
-import { runTool } from "./tools.ts";
+import { runTool, toolSucceeds } from "./tools.ts";
 
 const SYSFS_SECTOR_BYTES = 512;
 
@@ -27,10 +27,7 @@ export const deviceSizeOf = async (device: string): Promise<number> =>
 
 /** Whether the first block of a file can be read past the page cache. A child does it, since it may wait. */
 export const isReadable = (path: string): Promise<boolean> =>
-  runTool(["dd", `if=${path}`, "of=/dev/null", "iflag=direct", "bs=4096", "count=1"]).then(
-    () => true,
-    () => false,
-  );
+  toolSucceeds(["dd", `if=${path}`, "of=/dev/null", "iflag=direct", "bs=4096", "count=1"]);
 
 /** A link may be left from a device that serves another volume by now, so the kernel must confirm it. */
 function findDevice(volume: string): string | null {

@@ -16,7 +16,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { CsiMounts, DeviceMount } from "../../csi/machine.ts";
 import { mountIn, readOrEmpty } from "../../os/mounts.ts";
 import { isFileMissing } from "../../store/os/file-system.ts";
-import { runTool } from "./tools.ts";
+import { runTool, toolSucceeds } from "./tools.ts";
 
 export const MOUNT_TOOLS: readonly string[] = [
   "mkfs.ext4",
@@ -25,9 +25,13 @@ export const MOUNT_TOOLS: readonly string[] = [
   "mount",
   "umount",
   "dd",
+  "sync",
+  "blockdev",
+  "dumpe2fs",
+  "unshare",
 ];
 /** The exit status of e2fsck after it has corrected all errors. */
-export const CORRECTED = 1;
+const CORRECTED = 1;
 
 /** Parses a line of /proc/self/mountinfo. A bound device file shows as the root of a mount of /dev. */
 function deviceMountIn(line: string): DeviceMount {
@@ -48,6 +52,32 @@ function unlessMissing(error: unknown): null {
   throw error;
 }
 
+/**
+ * Has Linux replay the journal, by a mount that ends with its own namespace. e2fsck must never do that:
+ * it empties the journal even if the replayed blocks could not be written, as in a full cluster.
+ */
+async function replayJournal(device: string, path: string): Promise<void> {
+  const superblock = await runTool(["dumpe2fs", "-h", device]);
+  if (!/^Filesystem features:.* needs_recovery\b/m.test(superblock)) return;
+  await runTool(["unshare", "--mount", "mount", "-t", "ext4", "-o", "ro", device, path]).catch(
+    (cause: unknown) => {
+      throw new EngineError("VOLUME_DEVICE", `Linux cannot replay the ext4 journal of ${device}`, {
+        cause,
+        hint: "that needs free space in the cluster, so see `cairn status`; this machine's `dmesg` has the cause",
+      });
+    },
+  );
+}
+
+/** Checks an ext4 that is about to be mounted at `path`. */
+export async function checkExt4(device: string, path: string, ...words: string[]): Promise<void> {
+  await mkdir(path, { recursive: true, mode: 0o750 });
+  // After a try that failed, the cache may hold blocks that never reached the volume.
+  await runTool(["blockdev", "--flushbufs", device]);
+  await replayJournal(device, path);
+  await runTool(["e2fsck", "-p", ...words, device], CORRECTED);
+}
+
 export const LINUX_MOUNTS: CsiMounts = {
   async at(path) {
     // The path itself is not touched, since its file system may have failed.
@@ -63,8 +93,7 @@ export const LINUX_MOUNTS: CsiMounts = {
     await runTool(["mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-E", extended, device]);
   },
   async mount(device, path, flags) {
-    await runTool(["e2fsck", "-p", device], CORRECTED);
-    await mkdir(path, { recursive: true, mode: 0o750 });
+    await checkExt4(device, path);
     const options = ["defaults", ...flags].join(",");
     await runTool(["mount", "-t", "ext4", "-o", options, device, path]).catch((cause: unknown) => {
       // mount has one message for an unknown option and for a damaged file system.
@@ -75,6 +104,8 @@ export const LINUX_MOUNTS: CsiMounts = {
       });
     });
   },
+  // Not every kernel shows such a failure in the mount table, but every one fails an fsync.
+  isWorking: (path) => toolSucceeds(["sync", path]),
   async grow(device) {
     await runTool(["resize2fs", device]).catch((cause: unknown) => {
       // resize2fs says only "Permission denied".

@@ -9,7 +9,7 @@ import { shortDigest } from "../../csi/requests.ts";
 import { pause } from "../../os/pause.ts";
 import { type AttachOptions, spawnAttach } from "./attach-process.ts";
 import { deviceSizeOf, isReadable } from "./devices.ts";
-import { CORRECTED, LINUX_MOUNTS } from "./mounts.ts";
+import { checkExt4, LINUX_MOUNTS } from "./mounts.ts";
 import { findTool, runTool } from "./tools.ts";
 
 const POLL_MS = 10;
@@ -18,7 +18,7 @@ const POLL_MS = 10;
 export const STAND_IN_MOUNTS: CsiMounts = {
   ...LINUX_MOUNTS,
   async mount(device, path, flags) {
-    await runTool(["e2fsck", "-f", "-p", device], CORRECTED);
+    await checkExt4(device, path, "-f");
     await LINUX_MOUNTS.grow(device);
     await LINUX_MOUNTS.mount(device, path, flags);
   },

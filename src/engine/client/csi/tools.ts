@@ -27,3 +27,9 @@ export async function runTool(
   const text = `${stderr}\n${stdout}`.trim().replace(/\s*\n\s*/g, "; ");
   throw new EngineError("VOLUME_DEVICE", `${tool} exited with ${status}: ${text}`);
 }
+
+export const toolSucceeds = (line: readonly [string, ...string[]]): Promise<boolean> =>
+  runTool(line).then(
+    () => true,
+    () => false,
+  );
