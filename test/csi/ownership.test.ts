@@ -1,5 +1,6 @@
 /** Whose volume it is: a second Kubernetes, an operator's own assignment, a transfer, and the volumes of 0.9.0. */
 import { expect, test } from "bun:test";
+import { restoredOrigin } from "../../src/engine/csi/ownership.ts";
 import { transferVolumes } from "../../src/engine/csi/transfer.ts";
 import { markBoundVolumes } from "../../src/engine/csi/unmarked.ts";
 import { claim, deleted, MIB, shown, TAINTED } from "./requests.ts";
@@ -131,6 +132,17 @@ test("a deletion that a drill has left pending does not succeed after a transfer
   await drill.mount("m1", DB);
   await drill.unmount("m1", DB);
   await drill.ok("controller", "DeleteVolume", DB);
+});
+
+test("a pending deletion does not take a volume that has just been restored", async () => {
+  const { live, cluster, set } = await twoSites();
+  await live.unmount("m1", DB);
+  set({ claimOrigin: restoredOrigin(cluster.status("db")["claimOrigin"]) });
+  expect(await live.call("controller", "DeleteVolume", DB)).toEqual(refused("no pod has used"));
+  await live.mount("m1", DB);
+  await live.unmount("m1", DB);
+  await live.ok("controller", "DeleteVolume", DB);
+  expect([null, "csi:of-0.9.0"].map(restoredOrigin)).toEqual([null, "csi:of-0.9.0"]);
 });
 
 test("a volume that is transferred just before its assignment is given up again", async () => {

@@ -34,7 +34,7 @@ test("only the assigned attach writes, and a restore keeps the claim but no assi
   }
   const assign = (expected: string | null, attachment: string) =>
     post("/pvc-a/assign", { expected, attachment, machine: `node-${attachment}` });
-  const claim = { claim: "shop/db", claimOrigin: "empty" };
+  const claim = { claim: "shop/db", claimOrigin: "csi:empty;site=one" };
   for (const name of ["pvc-a", "pvc-blank"])
     expect(await post("", { name, sizeBytes: 2 ** 20, isNew: true, ...claim })).toMatchObject(
       claim,
@@ -58,7 +58,7 @@ test("only the assigned attach writes, and a restore keeps the claim but no assi
   }
   expect(await must(live, "volume", "list")).toMatch(/CLAIM +MACHINE\n.*shop\/db +node-two\n/s);
   expect(await must(live, "volume", "status", "pvc-a")).toContain(
-    "claimed by shop/db; assigned to two on node-two",
+    "claimed by shop/db; belongs to the Kubernetes one; assigned to two on node-two",
   );
 
   const from = await quickRepository(join(bench.folder, "backups"));
@@ -77,7 +77,8 @@ test("only the assigned attach writes, and a restore keeps the claim but no assi
       ["pvc-blank", true],
     ] as const) {
       const status = JSON.parse(await must(cluster, "volume", "status", name, "--json"));
-      expect(status).toMatchObject({ ...claim, isNew, assignment: null, needsAssignment: true });
+      const kept = { ...claim, claimOrigin: `${claim.claimOrigin};unused` };
+      expect(status).toMatchObject({ ...kept, isNew, assignment: null, needsAssignment: true });
     }
 
   // What an operator writes by hand is not formatted later.

@@ -31,7 +31,7 @@ type Origin = {
   /** What its creator has stored. A driver stores a digest of its request. */
   readonly request: string;
   readonly site: string | null;
-  /** Whether it was transferred to its site, which has not staged it yet. */
+  /** Whether its site has not staged it since a transfer or a restore. */
   readonly isUnused: boolean;
 };
 
@@ -50,8 +50,17 @@ export const newAttachment = (site: Site, digits: string): string => `${site.nam
 export const newOrigin = (digest: string, site: Site): string =>
   originText(DRIVER_REQUEST + digest, site.name);
 
+const unusedOrigin = (request: string, site: string): string =>
+  `${originText(request, site)};unused`;
+
 export const transferredOrigin = (volume: ClaimedVolume, site: string): string =>
-  `${originText(originOf(volume).request, site)};unused`;
+  unusedOrigin(originOf(volume).request, site);
+
+/** The origin of a volume that comes back from a backup. Its site may still be asking to delete it. */
+export function restoredOrigin(claimOrigin: string | null): string | null {
+  const { request, site } = originOf({ claimOrigin });
+  return site === null ? claimOrigin : unusedOrigin(request, site);
+}
 
 const isForeign = (volume: ClaimedVolume, site: Site): boolean =>
   (originOf(volume).site ?? site.name) !== site.name;
@@ -146,10 +155,8 @@ export function checkGivenUp(volume: ClaimedVolume, fate: MachineFate): void {
 function whyNotInUseBy(volume: ClaimedVolume, site: Site): string | null {
   const origin = originOf(volume);
   if (isForeign(volume, site)) return `belongs to another Kubernetes, ${origin.site}`;
-  // A deletion that a drill has left pending must not succeed after a real disaster.
-  return origin.isUnused
-    ? "was transferred to this Kubernetes, where no pod has used it yet"
-    : null;
+  // A deletion that a drill or an accident has left pending must not succeed after the rescue.
+  return origin.isUnused ? "was transferred or restored, and no pod has used it since" : null;
 }
 
 function whyKept(volume: ClaimedVolume, site: Site): string | null {

@@ -118,7 +118,7 @@ export const csiMutants: readonly Mutant[] = [
   {
     name: "csi.e2fsck-replays-journal",
     test: ["csi/mounts", "never sees a journal"],
-    edits: [["csi/mounts", "await replayJournal(device, path);", ""]],
+    edits: [["client/csi/mounts", "await replayJournal(device, path);", ""]],
   },
   {
     name: "csi.deletes-volume-in-use",
@@ -149,6 +149,11 @@ export const csiMutants: readonly Mutant[] = [
     name: "csi.pending-deletion-succeeds",
     test: ["csi/ownership", "a deletion that a drill"],
     edits: [["csi/ownership", "return «origin.isUnused»", "false"]],
+  },
+  {
+    name: "csi.deletes-restored-volume",
+    test: ["csi/ownership", "has just been restored"],
+    edits: [["csi/ownership", "«site === null» ? claimOrigin", "true"]],
   },
   {
     name: "csi.keeps-transferred-volume",

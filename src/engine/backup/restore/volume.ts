@@ -14,6 +14,7 @@ import { callAdminPort, streamAdmin } from "../../calls/admin-client.ts";
 import { tryEachNode } from "../../client/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "../../client/cluster.ts";
 import { VolumeClient } from "../../client/volume.ts";
+import { restoredOrigin } from "../../csi/ownership.ts";
 import { makeDurableFolder } from "../../os/make-folder.ts";
 import { stateFolder } from "../../os/state-folder.ts";
 import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
@@ -148,7 +149,7 @@ export const isRestoredAsNew = ({ claim, layers }: SavedVolume): boolean =>
 /** Gives a volume its claim back. That comes last, since the restore cannot write to a claimed volume. */
 async function restoreClaim(client: VolumeClient, { name, claim }: SavedVolume): Promise<void> {
   if (claim === undefined) return;
-  const body = { claim: claim.name ?? undefined, claimOrigin: claim.origin };
+  const body = { claim: claim.name ?? undefined, claimOrigin: restoredOrigin(claim.origin) };
   await client.request("POST /volumes/:name/set", { name, body });
 }
 
