@@ -29,8 +29,28 @@ test("on a terminal `up` prints a summary, and `env` the variables of `up --run`
   await screen.type("\x03");
   await screen.exited;
   expect((await cairn([...up, "--run", print], options)).stdout).toBe(values);
-  expect(await cairn(["env"], options)).toMatchObject({ status: 3, stdout: "" });
+  expect(await cairn(["env"], options)).toMatchObject({
+    status: 3,
+    stdout: expect.stringMatching(/\nfalse\n$/),
+  });
 }, 60_000);
+
+test.each([
+  ["env", "before"],
+  ["env --no-such-option", "before"],
+  ["env --cluster other", "other"],
+])(
+  "a failed `%s` fails `eval`, and leaves no client at the former store",
+  async (line, cluster) => {
+    await using folder = await emptyFolder();
+    const names = ["AWS_ENDPOINT_URL", "S3_ENDPOINT", "ETCDCTL_ENDPOINTS", "AWS_SECRET_ACCESS_KEY"];
+    const env = Object.fromEntries([...names, "CAIRN_CLUSTER"].map((name) => [name, "before"]));
+    const script = `eval "$(cairn ${line})"; echo $?; printenv ${Object.keys(env).join(" ")}`;
+    const { stdout } = await shell(script, { folder: folder.path, env });
+    const [url, host] = ["http://no-s3-endpoint.invalid", "no-s3-endpoint.invalid"];
+    expect(stdout.split("\n")).toEqual(["1", url, url, host, "", cluster, ""]);
+  },
+);
 
 test("on a terminal `up --json` prints the ready line", async () => {
   await using screen = await openScreen(["up", "--nodes", "1", "--no-merge", "--json"]);

@@ -49,6 +49,10 @@ export async function runCommandLine(
   } catch (error) {
     const json = running === null ? wantsJson(words) : running.options["json"] === true;
     await report(error, running, { stdout, stderr, json });
+    const spec = running?.spec ?? specs.find(({ name }) => name === words[0]);
+    if (spec?.failingScript === undefined || json || process.stdout.isTTY) return;
+    const script = await spec.failingScript(running?.options["cluster"]?.toString());
+    await stdout.write(withLf(script)).catch(unlessClosed);
   }
 }
 

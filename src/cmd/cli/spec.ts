@@ -153,6 +153,8 @@ type Common = {
   readonly examples: readonly string[];
   /** Hidden from help and completion, because it is meant for programs or another has replaced it. */
   readonly hidden?: true;
+  /** What a command whose output a shell evaluates prints when it fails, since `eval` ignores its exit status. */
+  failingScript?(cluster: string | undefined): Promise<string>;
   /** Whether this line changes nothing, for a command whose name does not tell. */
   onlyReads?(line: Pick<AnyContext, "args" | "options">): boolean;
 };

@@ -17,7 +17,7 @@ import {
 } from "../../engine/s3/api/client-settings.ts";
 
 /** The endpoint if the cluster has none that can be reached. RFC 6761 says that it never resolves. */
-const NO_ENDPOINT = "http://no-s3-endpoint.invalid";
+export const NO_ENDPOINT = "http://no-s3-endpoint.invalid";
 
 /** Writes the files for an S3 endpoint, which may be empty, and returns the variables. An empty one counts as unset. */
 export async function awsVariables(

@@ -18,9 +18,9 @@ import { listedCluster } from "../../engine/client/discover.ts";
 import { findGateway, isSkewed } from "../../engine/client/find-gateway.ts";
 import { findDirectUrl } from "../../engine/client/reach.ts";
 import { withRetries } from "../../engine/client/retry.ts";
-import { staleVariables, trustVariables } from "../access/client-variables.ts";
+import { exportedVariables, staleVariables, trustVariables } from "../access/client-variables.ts";
 import { command } from "../cli/spec.ts";
-import { awsVariables } from "./aws-variables.ts";
+import { awsVariables, NO_ENDPOINT } from "./aws-variables.ts";
 
 /** The timeout of a status request. A running node answers within milliseconds. */
 const ASK_MS = 2_000;
@@ -60,9 +60,32 @@ async function statusesOnceReady(cluster: ClientCluster, waitMs: number): Promis
   return last;
 }
 
+/**
+ * Leads no client to the cluster of before, and fails. Cairn's own variables change only for another
+ * `--cluster`, so that the same line can be tried again.
+ */
+async function failingScript(cluster: string | undefined): Promise<string> {
+  const { CAIRN_CLUSTER: _, ...nowhere } = clientVariables("", { s3: NO_ENDPOINT }, {}, [
+    NO_ENDPOINT,
+  ]);
+  const isOther =
+    cluster !== undefined && cluster !== "" && cluster !== process.env["CAIRN_CLUSTER"];
+  const variables = {
+    ...nowhere,
+    ...(await awsVariables("", () => {})),
+    ...(isOther && { CAIRN_CLUSTER: cluster }),
+  };
+  return [
+    ...Object.entries(variables).map(([name, value]) => `export ${name}=${shellQuote(value)}`),
+    ...(isOther ? exportedVariables().map((name) => `unset ${name}`) : []),
+    "false",
+  ].join("\n");
+}
+
 export const envCommand = command({
   name: "env",
   printsSecret: true,
+  failingScript,
   summary: "Print a cluster's addresses and keys as exports for a shell",
   details:
     'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. An address that cannot be reached from here is left empty. aws then goes to the cluster and never to Amazon, also in releases that ignore AWS_ENDPOINT_URL. With a login or --tls auto, it also gives the authority to aws, boto3, mc, rclone, restic, etcdctl and curl, which go on trusting public servers, and the token to etcdctl. rclone gets the remote `cairn:`. NBD_TLS_DIR is for the `tls-certificates` of an NBD URI, and the `dir` of QEMU. The S3 key is the root key, so keep the output secret.',

@@ -152,6 +152,12 @@ export const upCommand = command({
     becomeOwnerOf(dir, process.execPath);
     const lock = await lockFile(join(dir, "lock.up"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
+    const register = async (isStarting: boolean): Promise<void> =>
+      closers.defer(
+        await registerCluster(dir, { isForCommand: ctx.options.run !== undefined, isStarting }),
+      );
+    // From here on, a command that names no cluster must not take another one for this.
+    await register(true).catch(() => {}); // the second call reports the failure
     const cluster = await openCluster(dir, ctx.options);
     const { addServicePorts } = await import("../../engine/node/directory/service-ports.ts");
     await addServicePorts(cluster, logLine);
@@ -171,17 +177,12 @@ export const upCommand = command({
     if (nodes === null) return; // a stop was requested before the cluster was ready
     if ((await Promise.race([createFirstVolumes(dir, volumes, logLine), stopRequested])) === null)
       return;
-    closers.defer(
-      await registerCluster(dir, { isForCommand: ctx.options.run !== undefined }).catch(
-        (cause: unknown) => {
-          if (ctx.options.data === undefined) throw cause;
-          logLine(
-            `other commands need --cluster ${dir}: ${cause instanceof Error ? cause.message : cause}`,
-          ); // a service user has no home
-          return () => {};
-        },
-      ),
-    );
+    await register(false).catch((cause: unknown) => {
+      if (ctx.options.data === undefined) throw cause;
+      logLine(
+        `other commands need --cluster ${dir}: ${cause instanceof Error ? cause.message : cause}`,
+      ); // a service user has no home
+    });
     const ready = readyLine(cluster, nodes, s3);
     if (ctx.options.run !== undefined)
       return ctx.exitWith(

@@ -115,8 +115,12 @@ async function impliedCluster(): Promise<FoundCluster> {
   const login = await currentLoginName();
   if (running !== null) {
     const other = login ?? (await localNodeDir().catch(() => null));
-    if (other !== null) noteRivalClusters({ running, other });
-    return clusterFromPath(running);
+    if (other !== null) noteRivalClusters({ running: running.dir, other });
+    if (running.isStarting === true)
+      throw new EngineError("NOT_READY", `the \`cairn up\` in ${running.dir} is still starting`, {
+        hint: "try again once it has said that the cluster is ready",
+      });
+    return clusterFromPath(running.dir);
   }
   if (login !== null) return fromLogin(login);
   const dir = await localNodeDir();

@@ -6,7 +6,7 @@
 
 import { mkdir, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { exactly, number, optional, orNull, parseShaped, text } from "../base/shape.ts";
+import { exactly, flag, number, optional, orNull, parseShaped, text } from "../base/shape.ts";
 import { processStartId } from "../os/process-mark.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -18,6 +18,14 @@ const entryShape = {
   started: optional(orNull(text)),
   dir: text,
   timeMs: number,
+  isStarting: optional(flag),
+};
+
+type RunningCluster = {
+  readonly dir: string;
+  readonly timeMs: number;
+  /** Its nodes or its first volumes are not ready yet. */
+  readonly isStarting?: boolean | undefined;
 };
 
 const runningFolder = (): string => join(stateFolder(), "running");
@@ -29,7 +37,7 @@ const runningFolder = (): string => join(stateFolder(), "running");
  */
 export async function registerCluster(
   dir: string,
-  { isForCommand = false } = {},
+  { isForCommand = false, isStarting = false } = {},
 ): Promise<() => Promise<void>> {
   await mkdir(runningFolder(), { recursive: true, mode: 0o700 });
   const path = join(runningFolder(), `${process.pid}.json`);
@@ -39,15 +47,16 @@ export async function registerCluster(
     started: processStartId(process.pid),
     dir,
     timeMs: isForCommand ? 0 : Date.now(),
+    isStarting,
   };
   await replaceFile(path, `${JSON.stringify(line)}\n`, 0o600);
   return () => rm(path, { force: true });
 }
 
-/** Data directory of the newest running `up`, or null. */
-export async function newestCluster(): Promise<string | null> {
+/** The cluster of the newest running `up`, or null. */
+export async function newestCluster(): Promise<RunningCluster | null> {
   const names = await readdir(runningFolder()).catch(() => []);
-  let newest: { dir: string; timeMs: number } | null = null;
+  let newest: RunningCluster | null = null;
   for (const name of names) {
     if (!/^[0-9]+\.json$/.test(name)) continue;
     const path = join(runningFolder(), name);
@@ -55,10 +64,10 @@ export async function newestCluster(): Promise<string | null> {
     if (found === null) await rm(path, { force: true });
     else if (newest === null || found.timeMs > newest.timeMs) newest = found;
   }
-  return newest?.dir ?? null;
+  return newest;
 }
 
-async function readEntry(path: string): Promise<{ dir: string; timeMs: number } | null> {
+async function readEntry(path: string): Promise<RunningCluster | null> {
   // The file may have been removed since the listing.
   const entry = parseShaped(entryShape, await readText(path, CLUSTER_FILE_LIMIT).catch(() => ""));
   return entry !== null && isAlive(entry.pid, entry.started) ? entry : null;
