@@ -6,7 +6,7 @@
  */
 
 import { FFIType } from "bun:ffi";
-import { readdirSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { monotonicMs } from "../../engine/os/clock.ts";
 import { fromLibc } from "../../engine/store/os/libc.ts";
@@ -16,7 +16,8 @@ const STOP_MS = 5_000;
 /** Processes that outlive the command, such as a `tee` of its output, get this long to exit by themselves. */
 const LINGER_MS = 1_000;
 const LOOK_EVERY_MS = 25;
-const REAP_EVERY_MS = 1_000;
+/** This is also how soon the watchdog learns of an orphan. */
+const REAP_EVERY_MS = 100;
 const PR_SET_CHILD_SUBREAPER = 36;
 const WNOHANG = 1;
 const SIG_IGN = 1n;
@@ -29,6 +30,32 @@ const IGNORED = [
   ...(["SIGSTKFLT", "SIGVTALRM", "SIGPROF", "SIGIO"] as const),
 ];
 const REAL_TIME_SIGNALS = Array.from({ length: 31 }, (_, at) => 34 + at);
+
+/**
+ * Reads lines of PIDs. When its input ends, this process has been killed, so it kills the processes of
+ * the last line with their descendants. It stops each one first, so that none forks meanwhile.
+ */
+const WATCHDOG_SCRIPT = `
+end() {
+  kill -STOP $1 || return
+  for list in /proc/$1/task/*/children; do
+    read -r children < $list
+    for child in $children; do (end $child); done
+  done
+  kill -KILL $1
+}
+while read -r line; do roots=$line; done
+for root in $roots; do end $root; done`;
+
+/** Starts the watchdog in a session of its own, which no signal for the job reaches. An image may lack a shell. */
+const startWatchdog = (): Bun.Subprocess<"pipe", "ignore", "ignore"> | null =>
+  existsSync("/bin/sh")
+    ? Bun.spawn(["/bin/sh", "-c", WATCHDOG_SCRIPT], {
+        stdio: ["pipe", "ignore", "ignore"],
+        detached: true,
+        env: {},
+      })
+    : null;
 
 const openLibc = () =>
   process.platform === "linux"
@@ -54,6 +81,8 @@ export class UserCommand {
   /** The command's exit status, once all its processes have exited. */
   readonly ended: Promise<number>;
   private readonly libc = openLibc();
+  private readonly watchdog = startWatchdog();
+  private watchedPids = "";
   private readonly earlierPids = childrenOf(process.pid);
   private readonly options: CommandOptions;
   private readonly stopped = Promise.withResolvers<void>();
@@ -63,12 +92,14 @@ export class UserCommand {
   constructor(words: readonly string[], options: CommandOptions) {
     this.options = options;
     using undo = new DisposableStack();
+    undo.defer(() => this.watchdog?.kill("SIGKILL"));
     this.guard(undo);
     const env = { ...process.env, ...options.env };
     this.child =
       options.isCaptured === true
         ? Bun.spawn([...words], { stdio: ["ignore", "pipe", "inherit"], env })
         : Bun.spawn([...words], { stdio: ["inherit", "inherit", "inherit"], env });
+    this.watch([this.child.pid]);
     const onExit = (): void => this.killAtExit();
     process.on("exit", onExit);
     undo.defer(() => void process.off("exit", onExit));
@@ -144,7 +175,18 @@ export class UserCommand {
     const own = exitCode === null && signalCode === null ? [pid] : [];
     const adopted = this.othersOf(childrenOf(process.pid)).filter((each) => !own.includes(each));
     for (const each of adopted) this.libc?.waitpid(each, null, WNOHANG);
+    this.watch([...own, ...adopted]);
     return [...own, ...adopted];
+  }
+
+  private watch(pids: readonly number[]): void {
+    const line = `${pids.join(" ")}\n`;
+    if (line === this.watchedPids) return;
+    this.watchedPids = line;
+    // Somebody may have killed the watchdog, which is no reason to end the command.
+    Promise.try(() => this.watchdog?.stdin.write(line))
+      .then(() => this.watchdog?.stdin.flush())
+      .catch(() => {});
   }
 
   private othersOf(pids: readonly number[]): number[] {
