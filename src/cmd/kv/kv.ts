@@ -283,7 +283,7 @@ const remove = command({
     {
       name: "prefix",
       type: "flag",
-      description: "delete every key that begins with KEY, and print how many",
+      description: "delete every key that begins with KEY, and say on stderr how many",
     },
   ],
   errors: [...errors, "KV_CONDITION", "NEEDS_ANSWER"],

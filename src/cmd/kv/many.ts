@@ -25,6 +25,7 @@ import { prefixSpan } from "../../engine/kv/spans.ts";
 import { NO_EFFECT_CODES } from "../../engine/operations/round-robin.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { importLines } from "./import-lines.ts";
+import { newestVersion } from "./watch.ts";
 
 const PAGE_COUNT = 10_000;
 const ZERO = Uint8Array.of(0);
@@ -64,25 +65,35 @@ async function* pagesOf(
   }
 }
 
+/** The version of a write. One that has changed nothing may have none, and then gets the store's newest. */
+async function versionOf(
+  cluster: ClientCluster,
+  answer: JsonFields,
+  key: Uint8Array,
+  timeoutMs: number,
+): Promise<number> {
+  return Number(answer["storeVersion"] ?? (await newestVersion(cluster, key, timeoutMs)));
+}
+
 /** Deletes all keys with the prefix, in one revision if possible and otherwise in several. */
 export async function deletePrefix(
-  ctx: Pick<Context, "cluster" | "timeoutMs" | "answer" | "confirm">,
+  ctx: Pick<Context, "cluster" | "timeoutMs" | "answer" | "confirm" | "logLine" | "json">,
   prefix: string,
 ): Promise<void> {
   const { timeoutMs } = ctx;
-  const all = prefixBounds(argumentBytes("the prefix", prefix));
+  const bytes = argumentBytes("the prefix", prefix);
   const cluster = await resolveCluster(ctx.cluster);
   if (prefix === "" && !(await ctx.confirm("This deletes every key in the store."))) return;
-  let [deleted, revision] = [0, 0];
+  let deleted = 0;
+  let answer: JsonFields = {};
   const remove = async (bounds: Bounds): Promise<void> => {
-    const answer = await requestEtcd(cluster, "kv/deleterange", bounds, { timeoutMs });
+    answer = await requestEtcd(cluster, "kv/deleterange", bounds, { timeoutMs });
     deleted += Number(answer["deleted"] ?? 0);
-    revision = revisionOf(answer);
   };
-  for (let rest = all; ;) {
+  for (let rest = prefixBounds(bytes); ;) {
     try {
       await remove(rest);
-      return await ctx.answer({ prefix, deleted, revision }, String(deleted));
+      break;
     } catch (error) {
       if (!isRequestTooLarge(error)) throw error;
     }
@@ -95,6 +106,9 @@ export async function deletePrefix(
     );
     rest = { ...rest, key: behind(rows.at(-1)) };
   }
+  const version = await versionOf(cluster, answer, bytes, timeoutMs);
+  if (!ctx.json) ctx.logLine(`keys deleted: ${deleted}`);
+  await ctx.answer({ prefix, deleted, revision: revisionOf(answer), version }, String(version));
 }
 
 function pairOf(option: string, text: string): { readonly key: string; readonly value: string } {
@@ -108,8 +122,8 @@ const keyOf = (text: string): string => argumentBytes("the key", text).toBase64(
 
 export const kvTxn = command({
   name: "kv txn",
-  summary: "Change several keys together, if others are as expected, and print the revision",
-  details: `Each option may be repeated. A key ends at the first =.\nWith --json it also prints the version, which --if-version and kv watch --from take.`,
+  summary: "Change several keys together, if others are as expected, and print the version",
+  details: `Each option may be repeated. A key ends at the first =.\nWith --json it also prints etcd's revision.`,
   args: [],
   options: [
     {
@@ -154,7 +168,9 @@ export const kvTxn = command({
     const revision = revisionOf(answer);
     if (answer["succeeded"] !== true)
       throw new EngineError("KV_CONDITION", `a key is not as expected at revision ${revision}`);
-    await ctx.answer({ revision, version: answer["storeVersion"] ?? null }, String(revision));
+    const key = deleted[0] === undefined ? pairOf("put", put[0] ?? "").key : keyOf(deleted[0]);
+    const version = await versionOf(cluster, answer, bytesIn(key), ctx.timeoutMs);
+    await ctx.answer({ revision, version }, String(version));
   },
 });
 

@@ -70,7 +70,7 @@ export const kvWatch = command({
 });
 
 /** Lists within the prefix, since the token may allow no other keys. */
-async function newestVersion(
+export async function newestVersion(
   cluster: ClientCluster,
   prefix: Uint8Array,
   timeoutMs: number,

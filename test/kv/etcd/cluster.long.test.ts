@@ -22,8 +22,8 @@ const revisionOf = (answer: Json): number => Number(answer["header"].revision);
 test("a new cluster serves its first etcd request and locked bucket while a member is down", async () => {
   await live.stopUp();
   await live.start("a", "b");
-  expect((await live.run("kv", "delete", "--prefix", "none/", "--timeout", "60s")).stdout).toBe(
-    "0\n",
+  expect((await live.run("kv", "delete", "--prefix", "none/", "--timeout", "60s")).stderr).toBe(
+    "keys deleted: 0\n",
   );
   const locked = await live.run("s3", "bucket", "create", "locked", "--lock", "--timeout", "60s");
   expect(locked).toMatchObject({ status: 0 });

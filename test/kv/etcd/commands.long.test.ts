@@ -27,13 +27,13 @@ test("the lock and the key of a client that died expire", async () => {
   const ran = await sh(`cairn kv put brief v --ttl 2s > /dev/null
     cairn lock D --ttl 4s -- sh -c 'echo $$ > pid; mv pid dying; exec sleep 60' > /dev/null 2>&1 & ${waitFor("dying")}
     cairn lock D --wait 0 -- true; echo $?
-    kill -9 $! $(cat dying); cairn lock D -- echo next; cairn kv get brief; echo $?`);
+    kill -9 $!; cairn lock D -- echo next; cairn kv get brief; echo $?`);
   expect(ran.stdout).toBe("6\nnext\n3\n");
 });
 
 test("a command is stopped if its key is deleted", async () => {
   const ran = await sh(`cairn lock K -- sh -c 'touch k; exec sleep 40' & ${waitFor("k")}
-    cairn kv delete --prefix K/; wait $!; echo $?`);
+    cairn kv delete --prefix K/ 2>&1 > /dev/null | cut -d " " -f 3; wait $!; echo $?`);
   expect([ran.stdout, ran.stderr]).toEqual([
     "1\n5\n",
     expect.stringContaining("its key was deleted"),
@@ -86,6 +86,16 @@ test("what a command leaves behind is stopped before the lock is freed", async (
   expect(ran.stdout, ran.stderr).toBe("7\ngone\n");
 });
 
+test("the command of a killed lock has ended, with its children, when the next holder begins", async () => {
+  const work = `sleep 60 & echo $! > child; ${orphan("x")}; sleep 1; echo $$ > pid; mv pid killed; wait`;
+  const running =
+    'for name in killed child x; do grep -sl "^State:.[^Z]" /proc/$(cat $name)/status; done; echo next';
+  const ran =
+    await sh(`cairn lock X --ttl 3s -- sh -c '${work}' > /dev/null 2>&1 & ${waitFor("killed")}
+    kill -9 $!; cairn lock X -- sh -c '${running}'`);
+  expect(ran.stdout, ran.stderr).toBe("next\n");
+});
+
 test("a signal stops the command or changes nothing, and never leaves it without its lock", async () => {
   const ran = await sh(`cairn lock H -- sh -c '${orphan("h")}; exec sleep 60' & ${waitFor("h")}
     for name in TSTP TTIN TTOU SEGV ABRT PROF RTMIN RTMAX; do kill -$name $!; done
@@ -116,8 +126,8 @@ test("more than one request can hold is imported, exported and deleted", async (
   );
   const ran =
     await sh(`set -e; cairn kv import rows; sed 's/x\\{9,\\}//' rows | cairn kv import; cairn kv import rows
-    cairn kv export m/ | cmp - rows; cairn kv put m0 stays > /dev/null; cairn kv delete --prefix m/; cairn kv list m --keys-only`);
-  expect(ran.stdout, ran.stderr).toBe("307\n307\n307\n307\nm0\n");
+    cairn kv export m/ | cmp - rows; cairn kv put m0 stays > /dev/null; cairn kv delete --prefix m/ 2>&1 > /dev/null; cairn kv list m --keys-only`);
+  expect(ran.stdout, ran.stderr).toBe("307\n307\n307\nkeys deleted: 307\nm0\n");
 });
 
 test("a transaction reports its revision, and the version that a read and a watch know", async () => {
@@ -130,6 +140,24 @@ test("a transaction reports its revision, and the version that a read and a watc
     key: "both/a",
     version: deleted.version,
   });
+});
+
+test("a watch from the number that any write prints begins with the next change", async () => {
+  // Writes that share a version set the revisions ahead.
+  const load = (at: number) =>
+    fetch(`${live.admin("a")}/kv/load/${at}`, { method: "PUT", body: "" });
+  await Promise.all(Array.from({ length: 100 }, (_, at) => load(at)));
+  for (const write of ["put w/a 1", "txn --put w/b=1", "delete w/a", "delete --prefix w/"]) {
+    const ran = await sh(`from=$(cairn kv ${write}); next=$(cairn kv put w/next 1)
+      test $from -lt $next && cairn kv watch w/ --from $from --limit 1 --json; echo $next`);
+    const [change = "", next] = ran.stdout.split("\n");
+    expect(JSON.parse(change), write).toMatchObject({ key: "w/next", version: Number(next) });
+  }
+});
+
+test("a stream that is no export is refused before it is copied to the disk", async () => {
+  const ran = await sh("ulimit -f 100000; cairn kv import /dev/zero; yes | cairn kv import");
+  expect(ran.stderr).toMatch(/zero, line 1: more than.*stdin, line 1: expected one JSON/s);
 });
 
 test("an import with a value that the cluster would refuse writes nothing, and names the line", async () => {
