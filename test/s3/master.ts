@@ -128,8 +128,12 @@ export class Master {
     return this.run({ kind: "put", ...PLAIN, key, ...fields });
   }
 
-  delete(key: string, versionId: string | null = null): CommitResult {
-    return this.run({ ...DELETE, items: [deletionOf(key, versionId)] });
+  delete(
+    key: string,
+    versionId: string | null = null,
+    ifMatch: string | null = null,
+  ): CommitResult {
+    return this.run({ ...DELETE, items: [{ ...deletionOf(key, versionId), ifMatch }] });
   }
 
   setVersioning(versioning: "Enabled" | "Suspended"): void {

@@ -374,6 +374,17 @@ test("a write with If-Match needs the current ETag", () => {
   expect(master.put("k", { ifMatch: "one" }).error).toBe("PreconditionFailed");
 });
 
+test("of two deletes with If-Match, only the first succeeds", () => {
+  for (const isVersioned of [false, true])
+    for (const ifMatch of ["one", "*"]) {
+      const master = new Master();
+      if (isVersioned) master.setVersioning("Enabled");
+      master.put("k", { etag: "one" });
+      const errors = [1, 2].map(() => master.delete("k", null, ifMatch).items[0]?.error);
+      expect(errors).toEqual(["", "PreconditionFailed"]);
+    }
+});
+
 test("a write that was admitted to a deleted bucket does not reach a new one of that name", () => {
   const master = new Master();
   expect(master.run({ kind: "delete-bucket", ...inBucket }).error).toBe("");

@@ -233,9 +233,11 @@ export function putObject(
   );
 }
 
-/** Whether a delete's preconditions hold. As in Ceph, those on ETag, size and time hold for a missing object. */
+/** Whether a delete's preconditions hold. As at AWS, one on the ETag needs an object, and those on size and time do not. */
 function mayDelete(item: Deletion, found: ObjectVersion | undefined): boolean {
   if (item.ifStamp !== null) return found?.stamp === item.ifStamp;
+  const isMissing = found === undefined || (found.isMarker && item.versionId === null);
+  if (isMissing && item.ifMatch !== null) return false;
   if (found === undefined) return true;
   return (
     (item.ifMatch === null || matches(item.ifMatch, found)) &&
@@ -290,7 +292,7 @@ function deleteObject(
   if (item.ifStamp !== null && versionId !== null && found?.isCurrent === true)
     return "PreconditionFailed";
   if (item.ifStamp !== null) change.trail.by = "lifecycle";
-  const isConditional = (item.ifMatch ?? item.ifSize ?? item.ifModifiedS) !== null;
+  const isConditional = (item.ifSize ?? item.ifModifiedS) !== null;
   if (found === null && isConditional) return NO_RESULT;
   if (versionId === null && bucket.versioning !== "")
     return addVersion(change, bucket, key, MARKER, null, "s3:ObjectRemoved:DeleteMarkerCreated");
