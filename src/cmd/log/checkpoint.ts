@@ -3,11 +3,23 @@
  */
 
 import { toHex } from "../../engine/base/bytes.ts";
+import { callAdminPort } from "../../engine/calls/admin-client.ts";
+import { type ClientCluster, LOCATE_MS } from "../../engine/client/cluster.ts";
 import { knownCosigners, openLogAccess } from "../../engine/client/log/client.ts";
 import { cosignedBy, freshestLogSource, readHead } from "../../engine/client/log/head.ts";
+import { HELD_LOG_MARK } from "../../engine/client/log/note-file.ts";
 import { noteText } from "../../engine/log/format/note.ts";
 import { command } from "../cli/spec.ts";
 import { logOption, nodeOption } from "./options.ts";
+
+/** Whether the first node that answers says that the log is held. A reader without a token is not told. */
+const isLogHeld = (cluster: ClientCluster | null): Promise<boolean> =>
+  Promise.any(
+    (cluster?.nodes ?? []).map((node) => callAdminPort(node, "GET /status", LOCATE_MS)),
+  ).then(
+    ({ log }) => log?.isHeld === true,
+    () => false,
+  );
 
 export const logCheckpoint = command({
   name: "log checkpoint",
@@ -42,7 +54,7 @@ export const logCheckpoint = command({
       ctx.options.size,
     );
     const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
-    const text = noteText(note);
+    const text = noteText(note) + ((await isLogHeld(access.cluster)) ? HELD_LOG_MARK : "");
     await ctx.answer(
       {
         origin: checkpoint.origin,

@@ -3,6 +3,16 @@ import type { Mutant } from "../mutant.ts";
 
 export const guardMutants: readonly Mutant[] = [
   {
+    name: "s3.conditional-delete-of-nothing",
+    test: ["s3/rights", "only the first succeeds"],
+    edits: [["isMissing && item.ifMatch !== null", "false"]],
+  },
+  {
+    name: "log.own-checkpoint-resumes",
+    test: ["backup/held-checkpoint", "is no proof"],
+    edits: [["decodeText(note).includes(HELD_LOG_MARK.trim())", "false"]],
+  },
+  {
     name: "rekor.digest-signature-unchecked",
     test: ["log/rekor/route", "bad input"],
     edits: [["!verifyDigest(verifier, digest, content)", "false"]],

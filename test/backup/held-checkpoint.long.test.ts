@@ -1,0 +1,18 @@
+/** What a restored log says about itself cannot end its hold. */
+import { expect, test } from "bun:test";
+import { emptyFolder, shell } from "../cli/run-cairn.ts";
+
+test("a restored log's own checkpoint is no proof, and that from before the loss is", async () => {
+  await using folder = await emptyFolder();
+  const script = `cairn up --data old --nodes 1 --run 'echo one | cairn log add - --wait signed
+      cairn backup create --init b; cairn log checkpoint > before' > /dev/null
+    cairn backup restore b --dir new --nodes 1 > /dev/null
+    cairn up --data new --run 'cairn log checkpoint > own
+      for file in own before; do cairn log resume --checkpoint $file > /dev/null && echo $file; done
+      cairn log checkpoint | cmp - before'
+    cairn backup restore b --dir again --nodes 1 --checkpoint own`;
+  const env = { CAIRN_BACKUP_PASSPHRASE: "words" };
+  const { stdout, stderr } = await shell(script, { folder: folder.path, env });
+  expect(stdout, stderr).toBe("before\n");
+  expect(stderr.match(/LOG_HELD.: own comes from a restored/g)).toHaveLength(2);
+}, 90_000);
