@@ -1,8 +1,9 @@
 /** Changing the passphrase of a repository, also when the command is cut short or runs twice. */
 import { expect, test } from "bun:test";
-import { KEY_FILE, newKeyFile } from "../../src/engine/backup/repository/keys.ts";
+import { decryptMasterKey, KEY_FILE, newKeyFile } from "../../src/engine/backup/repository/keys.ts";
 import { changePassphrase } from "../../src/engine/backup/repository/passphrase.ts";
 import { BACKUP_FILES, Repository } from "../../src/engine/backup/repository/repository.ts";
+import { utf8 } from "../../src/engine/base/bytes.ts";
 import { DirTarget } from "../../src/engine/client/target/dir-target.ts";
 import type { StorageTarget } from "../../src/engine/client/target/target.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
@@ -11,6 +12,13 @@ import { SmallBucket, s3Error } from "./small-bucket.ts";
 import { VolatileDisk } from "./volatile-disk.ts";
 
 const CHEAP = { N: 16, r: 1, p: 1 };
+/** Its passphrase is "words" and a space. */
+const PADDED_KEY_FILE = `cairn backup 1
+scrypt 16 1 1
+salt 21b0de71da8f65aee6a6210866771eb2
+key c38b82600ccf5ab39564388c882dbd5dc1c9feb63ada34c5f9525075bf75e7ac23355ce4a70e51e60f67728450d6a55aec5eb7fd9c641fa1d58dfe5b
+sha256 545ea36b3faebbaf9f78d06ccc715df89bc0e4e16ab500ead75edefe57f9dde6
+`;
 const DATA = [Uint8Array.of(1, 2, 3)];
 
 const change = (target: StorageTarget, old = "old", next = "new"): Promise<boolean> =>
@@ -36,6 +44,14 @@ async function opening(target: StorageTarget): Promise<string[]> {
     );
   return found;
 }
+
+test("white space around a passphrase is ignored, and one that was stored with it still opens", async () => {
+  const { file } = await newKeyFile(" words\n", CHEAP);
+  for (const given of ["words", "words "])
+    expect(await decryptMasterKey("b", file, async () => given)).toHaveLength(32);
+  const stored = utf8(PADDED_KEY_FILE);
+  expect(await decryptMasterKey("b", stored, async () => "words ")).toHaveLength(32);
+});
 
 test("a wrong, unchanged or invalid passphrase, or a running backup, changes nothing", async () => {
   const target = await filled(new MemoryTarget());

@@ -53,7 +53,7 @@ export function parseHttpUrl(option: string, text: string): URL {
 }
 
 export function givenKey(): S3Credentials | null {
-  const given = process.env["CAIRN_S3_KEY"];
+  const given = process.env["CAIRN_S3_KEY"]?.trim();
   if (given === undefined || given === "") return null;
   const [, accessKey, secretKey = ""] = /^([^:]+):(.+)$/.exec(given) ?? [];
   if (accessKey !== undefined && isAccessKey(accessKey)) return { accessKey, secretKey };
@@ -63,7 +63,9 @@ export function givenKey(): S3Credentials | null {
 /** The key in the variables of the aws CLI, or null. */
 function awsKey(): S3Credentials | null {
   const { AWS_ACCESS_KEY_ID: accessKey, AWS_SECRET_ACCESS_KEY: secretKey } = process.env;
-  return accessKey && secretKey ? { accessKey, secretKey } : null;
+  return accessKey && secretKey
+    ? { accessKey: accessKey.trim(), secretKey: secretKey.trim() }
+    : null;
 }
 
 /** The endpoint and key of someone who does not ask the cluster, or null. A named cluster goes before the variable. */

@@ -49,7 +49,7 @@ const userCreate = command({
     const secret = await secretFrom(ctx.options);
     if (secret !== undefined && ctx.args.secret !== undefined)
       throw new EngineError("USAGE", "the secret is given twice");
-    const users = { [name]: { ...user, secret: secret ?? ctx.args.secret } };
+    const users = { [name]: { ...user, secret: secret ?? ctx.args.secret?.trim() } };
     const secretKey = (await changeIdentities(ctx, { users }, "absent")).get(name);
     const keys = `AWS_ACCESS_KEY_ID=${name}\nAWS_SECRET_ACCESS_KEY=${secretKey}`;
     await ctx.answer({ accessKey: name, secretKey }, secretKey ? keys : `created ${name}`);

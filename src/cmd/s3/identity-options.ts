@@ -64,14 +64,14 @@ export async function secretFrom({
   "secret-key": given,
   "secret-key-file": file,
 }: Context<typeof secretOptions>["options"]): Promise<string | undefined> {
-  if (file === undefined) return given;
+  if (file === undefined) return given?.trim();
   if (given !== undefined)
     throw new EngineError("USAGE", "--secret-key and --secret-key-file are mutually exclusive");
   const text = await readText(file, SECRET_FILE_LIMIT).catch((cause: unknown) => {
     if (cause instanceof EngineError) throw cause;
     throw new EngineError("NOT_FOUND", `cannot read the secret in ${file}`, { cause });
   });
-  return text.replace(/\r?\n$/, "");
+  return text.trim();
 }
 
 /** Sends a change, and returns the secrets that the cluster has generated for it. */

@@ -72,7 +72,7 @@ async function accountFields({
 }
 
 async function takenOverSecret(options: Parameters<typeof secretFrom>[0]): Promise<string> {
-  const secret = (await secretFrom(options)) ?? process.env[SECRET_VARIABLE];
+  const secret = (await secretFrom(options)) ?? process.env[SECRET_VARIABLE]?.trim();
   if (secret !== undefined) return secret;
   throw new EngineError(
     "USAGE",

@@ -32,7 +32,9 @@ type Section = Map<string, string>;
 
 /** The value of the first of these environment variables that is set and not empty. */
 const fromEnvironment = (...names: readonly string[]): string | undefined =>
-  names.map((name) => process.env[name]).find((value) => value !== undefined && value !== "");
+  names
+    .map((name) => process.env[name]?.trim())
+    .find((value) => value !== undefined && value !== "");
 
 /**
  * The endpoint in the environment. For a cluster without a login or TLS, `cairn env` sets AWS_ENDPOINT_URL

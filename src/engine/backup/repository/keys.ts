@@ -88,8 +88,10 @@ export async function newKeyFile(
   // All invalid UTF-8 is decoded to this one character, so different passphrases would be equal.
   if (passphrase.includes("\ufffd"))
     throw new EngineError("USAGE", "the passphrase is not valid UTF-8");
+  if (passphrase.trim() === "")
+    throw new EngineError("USAGE", "the passphrase is only white space");
   const salt = random(SALT_BYTES);
-  const sealed = seal(await stretched(passphrase, salt, cost), KEY_FILE, master, random);
+  const sealed = seal(await stretched(passphrase.trim(), salt, cost), KEY_FILE, master, random);
   const text = `cairn backup ${FORMAT}\nscrypt ${cost.N} ${cost.r} ${cost.p}\nsalt ${salt.toHex()}\nkey ${sealed.toHex()}\n`;
   return { keys: new RepositoryKeys(master), file: utf8(text + sumLine(text)) };
 }
@@ -120,8 +122,11 @@ export async function decryptMasterKey(
   const [N = 0, r = 0, p = 0] = fields.slice(1, 4).map(Number);
   const [salt, sealed] = fields.slice(4).map(fromHex);
   if (!salt || !sealed) throw damaged;
-  const master = unseal(await stretched(await passphrase(), salt, { N, r, p }), KEY_FILE, sealed);
-  if (master === null)
-    throw new EngineError("BACKUP_PASSPHRASE", `the passphrase does not open ${name}`);
-  return master;
+  const given = await passphrase();
+  // Up to 0.9.0, a variable or a prompt made the white space around it a part of the passphrase.
+  for (const each of new Set([given.trim(), given])) {
+    const master = unseal(await stretched(each, salt, { N, r, p }), KEY_FILE, sealed);
+    if (master !== null) return master;
+  }
+  throw new EngineError("BACKUP_PASSPHRASE", `the passphrase does not open ${name}`);
 }

@@ -28,7 +28,7 @@ export function SignIn(): JSX.Element {
   const { isBusy, error, onSubmit } = useSubmit(async (field) => {
     const login = isAdmin
       ? { token: field("token").trim() }
-      : { accessKey: field("accessKey").trim(), secretKey: field("secretKey") };
+      : { accessKey: field("accessKey").trim(), secretKey: field("secretKey").trim() };
     signInFailure.set(undefined);
     await signIn(login, field("keep") !== "");
   });

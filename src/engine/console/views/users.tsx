@@ -119,7 +119,7 @@ function Editor({ kind, old }: { kind: HolderKind; old: Holder }): JSX.Element {
     return { name, policies: ticked("Policies"), links: ticked(linksTitle) };
   };
   const save = (field: FormReader): Promise<void> =>
-    saveHolder(kind, { ...old, ...typedIn(field) }, field("secret"));
+    saveHolder(kind, { ...old, ...typedIn(field) }, field("secret").trim());
   const checkNewName = (text: string): void =>
     kind === "user" ? checkAccessKey(text.trim()) : checkName(kind, text.trim());
   const [linksTitle, linked] =

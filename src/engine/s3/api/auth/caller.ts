@@ -49,17 +49,31 @@ export function authenticate(
     throw new S3Error("InvalidAccessKeyId", undefined, {
       fields: { AWSAccessKeyId: claim.accessKey },
     });
-  const place = request.headers.has("authorization") ? "REST-HEADER" : "REST-QUERY-STRING";
-  if ("scope" in claim) {
-    const { time, scope, signature: seed } = claim;
-    const signer = { key: services.keyring.signingKeyOf(key, scope), time, scope };
-    verifyV4(request, target, claim, signer);
-    const signature = { version: ALGORITHM, place, signedMs: parseAmzTime(time) } as const;
-    call.caller = { key, signature, payloadHash: claim.payloadHash, signing: { signer, seed } };
-  } else {
-    verifyV2(request, target, claim, key.secretKey);
-    const signature = { version: "AWS", place, signedMs: Number.NaN } as const;
-    call.caller = { key, signature, payloadHash, signing: null };
+  const verify = (secretKey: string): void => {
+    const place = request.headers.has("authorization") ? "REST-HEADER" : "REST-QUERY-STRING";
+    if ("scope" in claim) {
+      const { time, scope, signature: seed } = claim;
+      const signer = {
+        key: services.keyring.signingKeyOf({ ...key, secretKey }, scope),
+        time,
+        scope,
+      };
+      verifyV4(request, target, claim, signer);
+      const signature = { version: ALGORITHM, place, signedMs: parseAmzTime(time) } as const;
+      call.caller = { key, signature, payloadHash: claim.payloadHash, signing: { signer, seed } };
+    } else {
+      verifyV2(request, target, claim, secretKey);
+      const signature = { version: "AWS", place, signedMs: Number.NaN } as const;
+      call.caller = { key, signature, payloadHash, signing: null };
+    }
+  };
+  try {
+    verify(key.secretKey);
+  } catch (error) {
+    // A secret may be stored with white space around it, which Cairn's own clients drop.
+    const trimmed = key.secretKey.trim();
+    if (trimmed === key.secretKey || trimmed === "") throw error;
+    verify(trimmed);
   }
 }
 
