@@ -11,6 +11,8 @@ test.each([
   ["status --cluster=https://:token@a:1", "status --cluster=https://a:1"],
   ["status --cluster /srv/a@b", "status --cluster /srv/a@b"],
   ["s3 user update u --secret-key long-secret", "s3 user update u --secret-key SECRET"],
+  ["s3 user create --policy p u long-secret --json", "s3 user create --policy p u SECRET --json"],
+  ["s3 user create u -- -long-secret", "s3 user create u -- SECRET"],
   ["kv put k https://user:word@host", "kv put k https://user:word@host"],
 ])("`%s` is printed as `%s`", (typed, printed) => {
   expect(commandLineOf(typed.split(" "))).toBe(`cairn ${printed}`);

@@ -63,6 +63,9 @@ function wrongCount(
   }
   const most =
     spec.args.length === 0 ? "no arguments" : `at most ${pluralized(spec.args.length, "argument")}`;
+  // The surplus word may be a secret, which no message may repeat.
+  if (spec.options.some(({ name }) => name === "secret-key"))
+    return new Refusal("USAGE", `\`cairn ${spec.name}\` takes ${most}`, [], { spec });
   const surplus = JSON.stringify(positionals[spec.args.length]?.value);
   const message = `\`cairn ${spec.name}\` takes ${most}, so ${surplus} is one too many`;
   const { corrections } = refusalOf(spec, "USAGE", message, surplusGuesses(spec, reading));

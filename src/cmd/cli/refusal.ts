@@ -42,12 +42,25 @@ const WITHOUT_SECRET: ReadonlyMap<string, (value: string) => string> = new Map([
   ["--secret-key", () => "SECRET"],
 ]);
 
-function withoutSecret(word: string, at: number, words: CommandWords): string {
+export function withoutSecret(word: string, at: number, words: CommandWords): string {
   const [, option, value = word] = /^(--[a-z-]+)=(.*)$/s.exec(word) ?? [];
   const shown = WITHOUT_SECRET.get(option ?? words[at - 1] ?? "")?.(value) ?? value;
   return option === undefined ? shown : `${option}=${shown}`;
 }
 
+/** The options of `s3 user create` whose value is the next word. */
+const USER_OPTION = /^--(policy|group|secret-key(-file)?|cluster|timeout)$/;
+
+/** `s3 user create` takes a secret behind the name. */
+function withoutSecretArgument(words: CommandWords): CommandWords {
+  if (words.slice(0, 3).join(" ") !== "s3 user create") return words;
+  const isArgument = (word: string, at: number): boolean =>
+    words.slice(0, at).includes("--") ||
+    !(at < 3 || word.startsWith("-") || USER_OPTION.test(words[at - 1] ?? ""));
+  const nameAt = words.findIndex(isArgument);
+  return words.map((word, at) => (at > nameAt && isArgument(word, at) ? "SECRET" : word));
+}
+
 /** A command line as a shell reads it. It lacks the secrets that were typed, since errors end up in logs and mails. */
 export const commandLineOf = (words: CommandWords): string =>
-  ["cairn", ...words.map(withoutSecret).map(shellQuote)].join(" ");
+  ["cairn", ...withoutSecretArgument(words).map(withoutSecret).map(shellQuote)].join(" ");

@@ -5,6 +5,7 @@ import { userInfo } from "node:os";
 import { resolve } from "node:path";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { selfCommand } from "../../engine/os/self.ts";
+import { withoutSecret } from "../cli/refusal.ts";
 import type { AnyContext } from "../cli/spec.ts";
 import { quoteUnitWord } from "../node/unit.ts";
 import { subscriptionName, type WatchRequest } from "./watch.ts";
@@ -46,12 +47,14 @@ export async function printWatchUnit(
   // A service does not run in this directory, so it gets the full path.
   const isPath = typeof named === "string" && resolve(named) === cluster;
   const typed = isPath ? withValueReplaced(given, named, cluster) : given;
-  const words = selfCommand(...typed.toSpliced(2, 0, ...added));
+  const words = selfCommand(...typed.toSpliced(2, 0, ...added).map(withoutSecret));
+  const hasTypedToken =
+    ctx.cluster !== undefined && withoutSecret(ctx.cluster, 1, ["--cluster"]) !== ctx.cluster;
   const hasStore = places.from.store !== undefined || places.to.store !== undefined;
   const hasProfile = Boolean(env["AWS_PROFILE"]) && !env["AWS_ACCESS_KEY_ID"];
   const secrets = [
     ...(hasStore && !hasProfile ? STORE_SECRETS : []),
-    ...OWN_SECRETS.filter((each) => env[each]),
+    ...OWN_SECRETS.filter((each) => env[each] || (each === "CAIRN_TOKEN" && hasTypedToken)),
   ];
   const settings = [...PATH_VARIABLES, ...PLAIN_VARIABLES].flatMap((each) => {
     const value = env[each];

@@ -54,6 +54,10 @@ test("a watched copy follows a prefix, goes on after a stop, and ends with its s
   expect(unit).toMatch(/^# Sets AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY\.\nEnvironmentFile=\//m);
   // The service finds its login there.
   expect(unit).toMatch(/^Environment="?XDG_STATE_HOME=\//m);
+  const withToken = nodes[0].admin.replace("//", "//:sesame@");
+  const named = await s3("sync", "s3://docs", `${url}/site`, "--unit", "--cluster", withToken);
+  expect(named.stdout).toContain("CAIRN_TOKEN.\nEnvironmentFile=");
+  expect(named.stdout + named.stderr).not.toContain("sesame");
   for (const target of [`${url}/docs`, `${url},${url}/docs`, bench.folder])
     expect((await s3("sync", "s3://docs", target, "--watch")).status).toBe(2);
 }, 120_000);
