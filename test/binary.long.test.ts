@@ -138,6 +138,18 @@ test.each([
   expect(stdout).toContain("kept");
 });
 
+test("a node starts although the addon that an earlier start has unpacked is damaged", async () => {
+  await using folder = await emptyFolder();
+  const options = { folder: folder.path, env: { BUN_TMPDIR: folder.path } };
+  const up = ["up", "--nodes", "1", "--no-merge", "--data", "data", "--run", "true"];
+  expect((await cairn(up, options)).status).toBe(0);
+  const addons = (await readdir(folder.path)).filter((name) => name.endsWith(".node"));
+  expect(addons).toHaveLength(1);
+  const path = join(folder.path, addons[0]!);
+  writeFileSync(path, new Uint8Array(Bun.file(path).size));
+  expect(await cairn(up, options)).toMatchObject({ status: 0 });
+}, 60_000);
+
 test("an unusable system library is named, and the temporary directory is not blamed", async () => {
   await using folder = await emptyFolder();
   const node = join(folder.path, "node");

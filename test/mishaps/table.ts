@@ -243,7 +243,7 @@ const OF_CLIENTS: readonly Mishap[] = [
     cause: "echo 10.9.0.3 storage.test >> hosts",
     run: "cairn login storage.test --timeout 1s < secret",
     says: /certificate of \S+ is not for storage\.test/,
-    advises: /--tls-names storage\.test/,
+    advises: /DNS.*--tls-names storage\.test/,
     repair: "on gamma cairn node install --tls-names storage.test",
     works: "cairn login storage.test < secret && cairn login use alpha && cairn doctor",
   },

@@ -45,7 +45,8 @@ for (const part of ["store", "log"])
     const lost = join(node.dir, part);
     await rm(lost, { recursive: true });
     const missing = { code: "NOT_FOUND", message: `${lost}: there is no store` };
-    await expect(run()).rejects.toMatchObject(missing);
+    const ownHint = expect.stringContaining("If it is lost, restore this node");
+    await expect(run()).rejects.toMatchObject({ ...missing, ownHint });
     await expect(runStep(node, { step: "init" })).rejects.toMatchObject(missing);
     expect(existsSync(lost)).toBe(false);
   });

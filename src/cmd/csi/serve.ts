@@ -1,9 +1,11 @@
 /**
  * Puts the CSI driver's decisions, system calls and sockets together, and runs them until a signal.
  */
+
 import { randomBytes } from "node:crypto";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import { escapeLine } from "../../engine/base/text.ts";
 import { CsiClusterAccess } from "../../engine/client/csi/cluster-access.ts";
 import { openNbdDevices } from "../../engine/client/csi/devices.ts";
 import { kubernetesApiOf } from "../../engine/client/csi/kubernetes.ts";
@@ -53,7 +55,7 @@ async function runUntilSignal(ctx: ControllerContext, access: CsiClusterAccess):
   const socket = resolve(ctx.options.socket);
   await ctx.answer(
     { event: "ready", driver: CSI_DRIVER_NAME, socket },
-    `${CSI_DRIVER_NAME} is served at ${socket}`,
+    `${CSI_DRIVER_NAME} is served at ${escapeLine(socket)}`,
   );
   while (!ctx.signal.aborted) {
     await access.loadToken().catch((error) => ctx.logLine(error.message));

@@ -161,7 +161,7 @@ export function tlsTrustError(
   if (codeOf(cause) === "ERR_TLS_CERT_ALTNAME_INVALID")
     return error(
       `${subject} is not for ${hostname}`,
-      `use a name that it lists, or have it list this one; with --tls auto, give each node --tls-names ${shellQuote(hostname)}`,
+      `check that DNS or /etc/hosts leads ${hostname} to the machine that you mean. If it does, use a name that the certificate lists, or have it list this one; with --tls auto, give each node --tls-names ${shellQuote(hostname)}`,
     );
   if (isOutOfDate(cause)) {
     const { text, hint } = judgeClocks(serverTimeMs);

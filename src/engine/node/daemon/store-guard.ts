@@ -4,6 +4,7 @@
  * that shows later stops the daemon, which is then started again within the same process. Where the
  * node's votes are in doubt, it stops and names the command that gives it a new disk ID.
  */
+
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
@@ -17,6 +18,7 @@ import { hasSyncFlag } from "../../sync/records.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { DamageRegistry } from "../damage.ts";
 import type { EventLog } from "../events/event-log.ts";
+import { isRebuilding } from "../log/log-files.ts";
 import type { Replica } from "../replica/replica.ts";
 import { probeMember } from "../replica/twin.ts";
 import type { Disk } from "../store/disk.ts";
@@ -69,6 +71,8 @@ export class StoreGuard {
     const { node, suspicion, events } = this.parts;
     const path = storeFile(node.dir);
     if (!existsSync(path)) throw this.missingStore(path);
+    const log = join(node.dir, "log", "data.mdb");
+    if (!existsSync(log) && !isRebuilding(node.dir)) throw this.missingStore(log);
     const isWhole =
       suspicion.isRaised ||
       mustRecheck(node.dir) ||
@@ -218,7 +222,7 @@ export class StoreGuard {
     }
   }
 
-  /** The store held the disk's ID, so without it the node cannot vote again under its old identity. */
+  /** The stores held what the node has promised, so without one it cannot go on under its old identity. */
   private missingStore(path: string): EngineError {
     const isAlone = this.parts.node.members.length === 1;
     const repair = isAlone
