@@ -85,7 +85,7 @@ export class EtcdReads {
     const count =
       range.end.length === 0 ? undefined : this.restCounts.get(pageName({ ...range, revision }));
     const known = count === undefined ? undefined : { revision, count };
-    const short = await store.tryShortRead((meter) =>
+    const short = await store.tryShortRead(reader.client, (meter) =>
       store.atNewest((source) => {
         const step = findRange(range, source, meter, { known }).next();
         if (step.done !== true || !tryChargeValues(step.value.heads, meter)) return null;
@@ -111,7 +111,7 @@ export class EtcdReads {
 
   async leases(caller: string, reader: ReadClient): Promise<object> {
     const { store } = this;
-    const ids = await store.tryShortRead((meter) =>
+    const ids = await store.tryShortRead(reader.client, (meter) =>
       store.view((view) => affordable(visibleLeaseIds(caller, view), meter)),
     );
     if (ids === null) return this.long(leaseListRead, { caller }, reader);
@@ -126,7 +126,7 @@ export class EtcdReads {
     reader: ReadClient,
   ): Promise<object> {
     const { store } = this;
-    const keys = await store.tryShortRead((meter) =>
+    const keys = await store.tryShortRead(reader.client, (meter) =>
       store.atNewest((source) => affordable(visibleLeaseKeys(source, id, caller), meter)),
     );
     if (keys === null) return this.long(leaseKeysRead, { id, caller, times }, reader);

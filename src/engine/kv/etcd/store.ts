@@ -55,7 +55,7 @@ const LONG_COMMAND_BYTES = 256 * 1_024;
 /** The maximum number of attempts for an idempotent command. */
 const SEND_TRIES = 3;
 
-/** The client of a request. `signal` aborts when the client gives up; only long requests check it. */
+/** The client of a request. `signal` aborts when the client gives up; only requests that wait check it. */
 export type WaitingClient = Pick<HttpRequest, "signal" | "isHalfClosed" | "memory"> & {
   readonly rangeBytesMax?: number;
   /** Called with the revision of a put, a delete or a transaction, once that has been performed. */
@@ -240,7 +240,7 @@ export class RevisionStore {
 
   /** A page of `GET /kv/`. */
   async list(request: KvListRequest, client: WaitingClient): Promise<CollectedRead<ListPage>> {
-    const short = await this.tryShortRead((meter) =>
+    const short = await this.tryShortRead(client, (meter) =>
       // During a bulk delete a worker thread lists, since the scan cannot pause while it skips deleted
       // rows.
       this.state()?.removal != null
@@ -316,8 +316,14 @@ export class RevisionStore {
   }
 
   /** Tries a read on the main thread. Returns null if the read exceeds its budget. */
-  async tryShortRead<Result>(read: (meter: WorkBudget) => Result | null): Promise<Result | null> {
-    while (this.meter.isSpent) await this.nextTurn();
+  async tryShortRead<Result>(
+    client: WaitingClient,
+    read: (meter: WorkBudget) => Result | null,
+  ): Promise<Result | null> {
+    while (this.meter.isSpent) {
+      await this.nextTurn();
+      mustBeWanted(client);
+    }
     const meter = new WorkBudget(SHORT_ROWS, SHORT_BYTES);
     const found = read(meter);
     this.meter.spend(SHORT_ROWS - meter.rows, SHORT_BYTES - meter.bytes);
