@@ -66,3 +66,8 @@ test("every scenario has a title and begins with the world of its folder's area"
   });
   expect(wrong).toEqual([]);
 });
+
+test("a script whose lines end in CR alone runs like any other", async () => {
+  const script = "world paxos\n# a comment\nhelp steps\nstatus\n";
+  expect(await throughPipe(script.replaceAll("\n", "\r"))).toBe(await throughPipe(script));
+});

@@ -66,6 +66,9 @@ export async function* runPipedScript(
   if (last !== null) yield answered(last);
 }
 
+/** A CR at the end of a chunk waits for the next one, which may begin with its LF. */
+const LINE_END = /\r?\n|\r(?!$)/;
+
 async function* linesOf(
   input: AsyncIterable<Uint8Array>,
   count: (bytes: number) => void,
@@ -74,7 +77,7 @@ async function* linesOf(
   let rest = "";
   for await (const chunk of input) {
     count(chunk.length);
-    const lines = (rest + decoder.decode(chunk, { stream: true })).split("\n");
+    const lines = (rest + decoder.decode(chunk, { stream: true })).split(LINE_END);
     rest = lines.pop() ?? "";
     yield* lines;
   }

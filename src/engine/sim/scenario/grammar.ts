@@ -142,7 +142,7 @@ export const isComment = (line: string): boolean => line.trimStart().startsWith(
 /** Parses one line, or all lines of a continued call including the comments between them. */
 export function parseLine(text: string, lineNumber = 1): ScenarioLine {
   if (isComment(text)) return { kind: "comment", text };
-  const lines = text.split("\n").filter((line) => !isComment(line));
+  const lines = text.split(/\r\n?|\n/).filter((line) => !isComment(line));
   const code = lines.map((line) => withoutComment(line).replace(/\\$/, ""));
   return {
     kind: "verbs",

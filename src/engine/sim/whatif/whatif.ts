@@ -147,6 +147,16 @@ export class WhatIfRunner {
         "NOT_FOUND",
         `whatif: \`${printCalls(question.verbs)}\` takes no step and sends no ${kind ?? "message"}, so the fault has no place`,
       );
+    // The steps of two requests of one design cannot be told apart, and so neither can the roles that they cast.
+    const overlapping = idle?.design === survey.design ? (survey.design?.steps ?? []) : [];
+    for (const role of rolesIn(question.fault)) {
+      const holders = new Set(places.map(({ roles }) => roles.get(role)));
+      if (holders.size > 1 && overlapping.some(({ casts }) => casts === role))
+        throw new EngineError(
+          "PARSE",
+          `whatif: an earlier request is still under way, so the ${role} could be ${[...holders].join(" or ")}; name the node, or \`run\` first`,
+        );
+    }
 
     const [outcome = []] = parseCalls("outcome");
     const verbs = [...question.verbs, outcome];
