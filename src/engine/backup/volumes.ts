@@ -9,9 +9,10 @@ import { mapInOrder } from "../base/in-order.ts";
 import { callAdminPort, streamAdmin } from "../calls/admin-client.ts";
 import { collectExactly } from "../client/line-stream.ts";
 import { isContentToken } from "../volume/layers/descent.ts";
-import { backupSnapshotName } from "../volume/layers/identity.ts";
+import { backupSnapshotName, isUsersSnapshot } from "../volume/layers/identity.ts";
 import { scheduleText } from "../volume/layers/schedule.ts";
 import type { ChangedRanges } from "../volume/layers/transfer.ts";
+import { treeOf } from "../volume/layers/tree.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
@@ -75,6 +76,9 @@ export async function beginVolumeBackup(
       if (volume !== null) saved.push(volume);
       else
         options.logLine(`the volume ${map.name} was deleted meanwhile, and is not in this backup`);
+      const count = treeOf(map).snapshots.filter(isUsersSnapshot).length;
+      if (count > 0)
+        options.logLine(`snapshots of the volume ${map.name} that no backup has: ${count}`);
     }
     return saved;
   };
