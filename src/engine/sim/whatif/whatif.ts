@@ -153,7 +153,7 @@ export class WhatIfRunner {
       const holders = new Set(places.map(({ roles }) => roles.get(role)));
       if (holders.size > 1 && overlapping.some(({ casts }) => casts === role))
         throw new EngineError(
-          "PARSE",
+          "NOT_READY",
           `whatif: an earlier request is still under way, so the ${role} could be ${[...holders].join(" or ")}; name the node, or \`run\` first`,
         );
     }
