@@ -1,5 +1,6 @@
 /** What a restored log says about itself cannot end its hold. */
 import { expect, test } from "bun:test";
+import { HELD_LOG_MARK, readNoteFile } from "../../src/engine/client/log/note-file.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 
 test("a restored log's own checkpoint is no proof, and that from before the loss is", async () => {
@@ -16,3 +17,12 @@ test("a restored log's own checkpoint is no proof, and that from before the loss
   expect(stdout, stderr).toBe("before\n");
   expect(stderr.match(/LOG_HELD.: own comes from a restored/g)).toHaveLength(2);
 }, 90_000);
+
+test("a file with the mark is refused, and one without it may be as long as any note", async () => {
+  await using folder = await emptyFolder();
+  const path = `${folder.path}/checkpoint`;
+  await Bun.write(path, "x".repeat(100_000));
+  expect(await readNoteFile(path)).toHaveLength(100_000);
+  await Bun.write(path, `origin\n1\n\n${HELD_LOG_MARK}`);
+  await expect(readNoteFile(path)).rejects.toMatchObject({ code: "LOG_HELD" });
+});

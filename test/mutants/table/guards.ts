@@ -9,7 +9,7 @@ export const guardMutants: readonly Mutant[] = [
   },
   {
     name: "log.own-checkpoint-resumes",
-    test: ["backup/held-checkpoint", "is no proof"],
+    test: ["backup/held-checkpoint", "with the mark is refused"],
     edits: [["decodeText(note).includes(HELD_LOG_MARK.trim())", "false"]],
   },
   {
