@@ -2,13 +2,11 @@
  * Reads where a copy comes from and goes to. `s3://` is a bucket, a path is a path, and `-` is stdin or
  * stdout. A URL is a bucket of another store. `s3 cp` also takes a bare BUCKET/KEY where no other reading fits.
  */
-import { fromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { BucketPrefix } from "../../engine/client/copier/bucket.ts";
 import { statOrNull } from "../../engine/client/copier/walk.ts";
 import { OtherStore } from "../../engine/client/other-store.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
-import type { Grant } from "../../engine/s3/api/auth/keys.ts";
 import { folderPrefixOf } from "../../engine/s3/api/buckets/place.ts";
 import { type CommandWords, Refusal } from "../cli/refusal.ts";
 import type { Context } from "../cli/spec.ts";
@@ -182,7 +180,8 @@ async function fitsBuckets(
   if (side === "source" && statOrNull(typed.source) === null)
     return (await hasBucket(client, from.bucket)) !== false;
   if (isTree && overlap(from, to)) return false;
-  if (side === "target") return (await hasBucket(client, to.bucket)) ?? mayWrite(client, to.bucket);
+  const isListed = await listsBucket(client, (side === "target" ? to : from).bucket);
+  if (side === "target" || !isListed) return isListed;
   if (isTree) return hasKeysBelow(client, from);
   const { bucket, key } = from;
   if (key === "" || (bucket === to.bucket && key === keyInto(to, lastStep(key)))) return false;
@@ -208,11 +207,13 @@ export async function hasKeysBelow(client: S3Client, place: BucketPlace): Promis
 export const hasBucket = (client: S3Client, bucket: string): Promise<boolean | null> =>
   succeeds(client, client.headersOf({ method: "HEAD", path: bucket }));
 
-/** Whether the access key's grants allow writing to a bucket of that name. */
-async function mayWrite(client: S3Client, name: string): Promise<boolean> {
-  const answer = await client.bytes({ method: "GET", path: "", query: { "cairn-grants": "" } });
-  const { grants = [] }: { grants?: Grant[] } = JSON.parse(fromUtf8(answer));
-  return grants.some(({ bucket, rights }) => [name, "*"].includes(bucket) && rights.includes("w"));
+/** Whether the access key sees a bucket. Unlike a request to that bucket, this is never logged as refused. */
+async function listsBucket(client: S3Client, name: string): Promise<boolean> {
+  const request = { method: "GET", path: "", query: { prefix: name } } as const;
+  const listing = client.xml(request, "ListAllMyBucketsResult");
+  if ((await succeeds(client, listing)) !== true) return false;
+  const buckets = (await listing).child("Buckets")?.all("Bucket") ?? [];
+  return buckets.some((each) => each.text("Name") === name);
 }
 
 /** Whether a request finds what it asks for, or null if it is denied. */
