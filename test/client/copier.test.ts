@@ -1,6 +1,6 @@
 /** The copier between two directories: what it compares, and when it may delete. */
 import { afterAll, expect, test } from "bun:test";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
@@ -34,10 +34,9 @@ function benchOf(sources: Tree, targets: Tree, followsLinks = false) {
               `1 1 8:1 ${top} ${point.replaceAll(" ", "\\040")} rw - ext4 /dev/a rw\n`,
           )
           .join("");
-  const sync = async (plan: Partial<CopyPlan> = {}, job = "") => {
+  const sync = async (plan: Partial<CopyPlan> = {}) => {
     const copier = new Copier({
-      disks: new SourceDisks(from, job, join(root, "state"), read),
-      allowsNewSource: true,
+      disks: new SourceDisks(from, join(root, "state"), read),
       ...{ source, target, signal, filter: filterOf(), keeps: "same-content", deletesExtra: true },
       ...{ moves: false, isDryRun: false, report: async () => {}, ...plan },
     });
@@ -98,48 +97,10 @@ test("a source without files deletes nothing, unless that is allowed", async () 
   expect(await sync({ filter })).toMatchObject({ deleted: 0, failed: 0 });
 });
 
-test.each(["a folder", "a link"])(
-  "%s that is an empty mount point deletes nothing",
-  async (kind) => {
-    const names = ["a/disk/2026/file"];
-    const saved = { ...Object.fromEntries(names.map((name) => [name, ""])), "a/other": "old" };
-    const { root, from, to, sync } = benchOf({ "a/other": "new" }, saved, true);
-    mkdirSync(kind === "a link" ? join(root, "mnt") : join(from, "a/disk"));
-    if (kind === "a link") symlinkSync(join(root, "mnt"), join(from, "a/disk"));
-    await expect(sync()).rejects.toThrow(
-      "a/disk/ has no file to copy, and --delete would remove 1 file",
-    );
-    expect(treeOf(to)).toEqual(saved);
-    expect(await sync({ allowsEmptySource: true })).toMatchObject({ deleted: names.length });
-  },
-);
-
 /** Files whose names are `prefix` and a number. */
 const filesOf = (prefix: string, count: number, text = "photo"): Tree =>
   Object.fromEntries(Array.from({ length: count }, (_, at) => [prefix + at, text]));
 const HOME = filesOf("home/", 30);
-const NOTE = { NOT_MOUNTED: "mount the disk" };
-
-test.each<[string, Tree, Tree]>([
-  ["a new stray file", { "app.log": "started" }, { photo: "photo" }],
-  ["many new stray files", filesOf("log", 30), filesOf("2026/", 3)],
-  ["an empty file that the disk has too", { ".keep": "" }, { ".keep": "", photo: "photo" }],
-  ["a file that an earlier run copied", NOTE, { ...NOTE, ...filesOf("2026/", 11) }],
-  ["two files that the disk has too", filesOf("a", 2), { ...filesOf("a", 2), ...filesOf("b", 6) }],
-  ["many files that the disk has too", HOME, { ...HOME, ...filesOf("2026/", 61) }],
-  ["a copied stray file beside one large file", NOTE, { ...NOTE, image: "x".repeat(141) }],
-  ["a stray file in a subfolder", { ...HOME, "d/log": "up" }, { ...HOME, ...filesOf("d/", 3) }],
-  ["an empty file in a subfolder", { ...HOME, "d/.keep": "" }, { ...HOME, "d/photo": "photo" }],
-  ["an excluded file in a subfolder", { ...HOME, "d/a.tmp": "a" }, { ...HOME, "d/photo": "" }],
-])("a mount point with %s is refused twice, and changes nothing", async (_, sources, saved) => {
-  const { to, sync } = benchOf(sources, saved);
-  const filter = filterOf("-*.tmp");
-  for (let run = 0; run < 2; run++)
-    await expect(sync({ filter })).rejects.toMatchObject({ code: "EMPTY_SOURCE" });
-  expect(treeOf(to)).toEqual(saved);
-  await sync({ allowsEmptySource: true });
-  expect(treeOf(to)).toEqual(sources);
-});
 
 test.each<[string, Tree, Tree]>([
   [
@@ -150,10 +111,28 @@ test.each<[string, Tree, Tree]>([
   ["a removed subfolder", filesOf("a", 5), { ...filesOf("a", 5), ...filesOf("old/", 10) }],
   ["a renamed subfolder", { a: "", ...filesOf("new/", 30) }, { a: "", ...filesOf("old/", 30) }],
   ["a deletion among empty files", filesOf("a", 1, ""), filesOf("a", 3, "")],
-])("%s is within the limits", async (_, sources, saved) => {
+  ["a site in which every name is new", filesOf("new", 2), filesOf("old", 30)],
+  ["a small image in place of a large one", { "i/a.webp": "a" }, { "i/a.png": "a".repeat(400) }],
+])("%s needs no option", async (_, sources, saved) => {
   const { to, sync } = benchOf(sources, saved);
   await sync();
   expect(treeOf(to)).toEqual(sources);
+});
+
+test("each option lifts one guard, and --max-delete changes nothing past its limit", async () => {
+  const saved = filesOf("old", 3);
+  const empty = benchOf({}, saved);
+  await expect(empty.sync({ allowsNewSource: true })).rejects.toMatchObject({
+    code: "EMPTY_SOURCE",
+  });
+  const tooMany = { code: "TOO_MANY_DELETIONS" };
+  await expect(empty.sync({ allowsEmptySource: true, deletionsMax: 0 })).rejects.toMatchObject(
+    tooMany,
+  );
+  const { to, sync } = benchOf({ fresh: "" }, saved);
+  await expect(sync({ deletionsMax: 2 })).rejects.toMatchObject(tooMany);
+  expect([treeOf(empty.to), treeOf(to)]).toEqual([saved, saved]);
+  expect(await sync({ deletionsMax: 3 })).toMatchObject({ copied: 1, deleted: 3 });
 });
 
 test.each(["", "my disk/", "link/"])(
@@ -170,12 +149,12 @@ test.each(["", "my disk/", "link/"])(
     rmSync(join(point, "photo"));
     // Neither of these runs forgets the disk.
     await sync({ deletesExtra: false });
-    await sync({ allowsEmptySource: true, isDryRun: true });
-    await expect(sync()).rejects.toThrow(
+    await sync({ allowsNewSource: true, isDryRun: true });
+    await expect(sync({ allowsEmptySource: true })).rejects.toThrow(
       `nothing is mounted on ${point}, and --delete would remove 1 file`,
     );
     expect(Object.keys(treeOf(to))).toEqual(saved);
-    expect(await sync({ allowsEmptySource: true })).toMatchObject({ deleted: 1 });
+    expect(await sync({ allowsNewSource: true })).toMatchObject({ deleted: 1 });
     rmSync(join(point, "home/0"));
     expect(await sync()).toMatchObject({ deleted: 1 });
   },
@@ -199,55 +178,22 @@ test("a disk of /etc/fstab is missed at the first run", async () => {
   expect(await sync()).toMatchObject({ deleted: 1 });
 });
 
-test("most files may go only while the source is on the mounts of an earlier run", async () => {
-  const { from, sync, machine } = benchOf({ ...filesOf("a", 11), ...filesOf("b/", 200) }, {});
-  machine.mounts[from] = "/";
-  await sync();
-  rmSync(join(from, "b"), { recursive: true });
-  // This is what a container sees when the disk behind its folder is not mounted on the host.
-  machine.mounts[from] = "/mnt/photos";
-  await expect(sync()).rejects.toThrow("has only 11 files");
-  machine.mounts[from] = "/";
-  expect(await sync()).toMatchObject({ deleted: 200 });
-});
-
-const BY_DEFAULT = { allowsNewSource: false };
 const UNKNOWN = { code: "UNKNOWN_SOURCE" };
 const STRAYS = { ".keep": "", README: "the photos are here" };
-
-test("a directory that was never found complete deletes nothing, whatever ran from it before", async () => {
-  const saved = { ...STRAYS, ...filesOf("photo", 3) };
-  const { to, sync } = benchOf(STRAYS, saved);
-  await sync({ deletesExtra: false });
-  await sync({ deletesExtra: false, keeps: "none" });
-  await sync({ isDryRun: true });
-  await sync({ ...BY_DEFAULT, filter: filterOf("-photo*") }, "other patterns");
-  for (let run = 0; run < 2; run++) await expect(sync(BY_DEFAULT)).rejects.toMatchObject(UNKNOWN);
-  expect(treeOf(to)).toEqual(saved);
-});
-
-test.each<[string, Tree, Partial<CopyPlan>]>([
-  ["into an empty target", {}, { ...BY_DEFAULT, deletesExtra: false }],
-  ["with nothing to delete", STRAYS, BY_DEFAULT],
-  ["that was allowed to delete", { ...STRAYS, old: "" }, {}],
-])("after a sync %s, deletions need no option", async (_, saved, plan) => {
-  const { from, to, sync } = benchOf({ ...STRAYS, photo: "photo" }, saved);
-  await sync(plan);
-  rmSync(join(from, "photo"));
-  await sync(BY_DEFAULT);
-  expect(treeOf(to)).toEqual(STRAYS);
-});
 
 test("a container that finds another mount behind its folder deletes nothing", async () => {
   const { from, to, sync, machine } = benchOf({ ...STRAYS, photo: "photo" }, {});
   machine.mounts[from] = "/";
-  await sync(BY_DEFAULT);
+  await sync();
   machine.mounts[from] = "/mnt/photos";
   rmSync(join(from, "photo"));
-  await expect(sync(BY_DEFAULT)).rejects.toMatchObject(UNKNOWN);
+  await expect(sync()).rejects.toMatchObject(UNKNOWN);
   await sync({ deletesExtra: false });
-  await expect(sync(BY_DEFAULT)).rejects.toMatchObject(UNKNOWN);
+  await expect(sync()).rejects.toMatchObject(UNKNOWN);
   expect(treeOf(to)).toHaveProperty("photo");
+  await sync({ allowsNewSource: true });
+  rmSync(join(from, "README"));
+  expect(await sync()).toMatchObject({ deleted: 1 });
 });
 
 test("a record that is damaged or cannot be written stops no copy", async () => {
@@ -267,7 +213,9 @@ test("a stray file is not copied before a refusal, even in a long listing or bes
   };
   const kinds = new Set<string>();
   const report = async ({ kind }) => void kinds.add(kind);
-  await expect(sync({ report, isDryRun: true })).rejects.toThrow("disk/ has no file in common");
+  await expect(sync({ report, isDryRun: true, deletionsMax: 0 })).rejects.toThrow(
+    "--max-delete is 0",
+  );
   expect([...kinds]).toEqual(["failed"]);
 });
 

@@ -90,18 +90,42 @@ test("an empty source empties the target only by the line that its refusal names
   expect(readdirSync(inWork("bare"))).toEqual([]);
 });
 
-test("a source with only a stray file is refused in each direction", async () => {
-  writeTree(inWork("stray"), { NOT_MOUNTED: "note" });
-  writeTree(inWork("disk"), { photo: "photo" });
-  await ok(`cairn s3 mb stray; cairn s3 sync ./stray s3://stray --delete
-    cairn s3 mb disk; cairn s3 sync ./disk s3://disk --delete`);
-  for (const places of ["./stray s3://disk", "s3://stray ./disk", "s3://stray s3://disk"]) {
-    const { status, stderr } = await sh(`cairn s3 sync ${places} --delete`);
-    expect(status).toBe(3);
-    expect(stderr).toContain("has no file in common with the target");
-    expect(stderr).toContain(`cairn s3 sync ${places} --delete --allow-empty-source`);
+test("ten ordinary deploys from fresh machines need no option, and an empty build is refused", async () => {
+  const large = "x".repeat(400_000);
+  const pages = { "index.html": "home", "404.html": "gone", "about/index.html": "us" };
+  const assets = (hash: string) => ({
+    [`assets/app-${hash}.js`]: hash,
+    [`assets/app-${hash}.css`]: hash,
+  });
+  const builds: Record<string, string>[] = [
+    { ...pages, ...assets("1a"), "assets/app-1a.js.map": large, "img/hero.png": large },
+    { ...pages, ...assets("2b"), "assets/app-2b.js.map": large, "img/hero.png": large },
+    { ...pages, ...assets("2b"), "assets/app-2b.js.map": large, "img/hero.webp": "small" },
+    { ...pages, ...assets("3c"), "img/hero.webp": "small" },
+    { ...pages, ...assets("3c"), "get/app-1.1.tar.gz": large },
+    { ...pages, ...assets("3c"), "get/app-1.2.tar.gz": large },
+    { ...pages, ...assets("3c"), "downloads/app-1.2.tar.gz": large },
+    { ...pages, ...assets("4d") },
+    { "index.html": "one page", ...assets("5e") },
+    { "en/index.html": "moved", "de/index.html": "verschoben" },
+    { "index.html": "closed" },
+  ];
+  await ok("cairn s3 mb deployed");
+  const deploy = (at: number, more = "") =>
+    sh(`export HOME=${inWork(`home-${at}`)} XDG_STATE_HOME=${inWork(`home-${at}`)}
+      mkdir -p build-${at}; rm -rf dist; cp -r build-${at} dist; cairn s3 sync dist s3://deployed --delete ${more}`);
+  for (const [at, files] of builds.entries()) {
+    writeTree(inWork(`build-${at}`), files);
+    if (at === 1) expect((await deploy(at, "--max-delete 2")).status).toBe(5);
+    expect([(await deploy(at)).status, await keysIn("deployed")]).toEqual([
+      0,
+      Object.keys(files).sort(),
+    ]);
   }
-  expect([await keysIn("disk"), readdirSync(inWork("disk"))]).toEqual([["photo"], ["photo"]]);
+  expect([(await deploy(builds.length)).status, await keysIn("deployed")]).toEqual([
+    3,
+    ["index.html"],
+  ]);
 });
 
 test.skipIf(process.getuid?.() !== 0)(
@@ -116,13 +140,7 @@ test.skipIf(process.getuid?.() !== 0)(
     const { status, stderr } = await sh(`cairn ${line}`);
     expect([status, await keysIn("photos")]).toEqual([3, [".keep", "README", "photo"]]);
     expect(stderr).toContain(`nothing is mounted on ${inWork("point")}`);
-    // Another user, or a container, has no record of the disk.
-    const asAnother = `export XDG_STATE_HOME=${inWork("other-state")};`;
-    await ok(`${asAnother} cairn ${line} --exclude photo; cairn s3 sync ./point s3://docs/point --delete
-      cairn s3 rm docs/point/ --recursive --yes`);
-    const unknown = await sh(`${asAnother} cairn ${line}`);
-    expect([unknown.status, await keysIn("photos")]).toEqual([3, [".keep", "README", "photo"]]);
-    await ok(asAnother + /`(cairn .* --allow-new-source)`/.exec(unknown.stderr)![1]!);
+    await ok(/`(cairn .* --allow-new-source)`/.exec(stderr)![1]!);
     expect(await keysIn("photos")).toEqual([".keep", "README"]);
   },
 );

@@ -35,11 +35,14 @@ export const noFollowOption = flag("no-follow-symlinks", "skip symbolic links in
 export const sizeOnlyOption = flag("size-only", "take files of equal size to be unchanged");
 export const deleteOptions = [
   flag("delete", "delete what the source lacks", "remove"),
-  flag(
-    "allow-empty-source",
-    "let --delete act although a folder of the source lacks its disk, or is nearly empty",
-  ),
-  flag("allow-new-source", "let --delete act from a directory that no earlier sync has recorded"),
+  {
+    name: "max-delete",
+    type: "count",
+    value: "N",
+    description: "change nothing if --delete would remove more than N files",
+  },
+  flag("allow-empty-source", "let --delete act although the source has no file"),
+  flag("allow-new-source", "let --delete act although the source's mounts have changed"),
 ] as const;
 export const watchOptions = [
   { ...flag("watch", "keep copying each change of a bucket", "follow"), short: "w" },

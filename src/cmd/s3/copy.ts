@@ -115,9 +115,12 @@ function settingsOf(ctx: AnyContext, verb: CopyVerb) {
   const deletesExtra = options["delete"] === true;
   const allowsEmptySource = options["allow-empty-source"] === true;
   const allowsNewSource = options["allow-new-source"] === true;
+  const limit = options["max-delete"];
+  const deletionsMax = typeof limit === "number" ? limit : undefined;
+  const guards = { allowsEmptySource, allowsNewSource, deletionsMax };
   return {
     display,
-    plan: { keeps, moves: verb === "mv", deletesExtra, allowsEmptySource, allowsNewSource },
+    plan: { keeps, moves: verb === "mv", deletesExtra, ...guards },
     reading: {
       signal,
       retry,
@@ -140,10 +143,16 @@ function settingsOf(ctx: AnyContext, verb: CopyVerb) {
   } as const satisfies Record<string, object> & { plan: Partial<CopyPlan> };
 }
 
-/** The option that overrides each refusal of `--delete`. */
-const OPTION_OF_REFUSAL: Partial<Record<ErrorCode, string>> = {
-  EMPTY_SOURCE: "--allow-empty-source",
-  UNKNOWN_SOURCE: "--allow-new-source",
+/** What to check after a refusal of `--delete`, and the option that lifts it. */
+const ADVICE_OF_REFUSAL: Partial<Record<ErrorCode, { check: string; option: string }>> = {
+  EMPTY_SOURCE: {
+    check: "check the source and the patterns; if those files are meant to go",
+    option: "--allow-empty-source",
+  },
+  UNKNOWN_SOURCE: {
+    check: "mount the source's disk; if its mounts have changed for good",
+    option: "--allow-new-source",
+  },
 };
 
 async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
@@ -181,9 +190,7 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   )
     await refuseUnsentChanges(ctx, { from, to, clientOf });
   const sides = { source: sideOf(from, reading), target: sideOf(to, writing) };
-  const disks = isBucket(from)
-    ? undefined
-    : new SourceDisks(from.path, jobOf(ctx, to), stateFolder());
+  const disks = isBucket(from) ? undefined : new SourceDisks(from.path, stateFolder());
   const advice =
     verb === "mirror" && writing.ifAbsent ? "; only --overwrite replaces what differs" : "";
   await runCopier(
@@ -208,13 +215,10 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
     },
   ).catch((error: unknown) => {
     if (!(error instanceof EngineError)) throw error;
-    const option = OPTION_OF_REFUSAL[error.code];
-    if (option === undefined) throw error;
-    const line = commandLineOf(corrected(typed, { option }));
-    const cause = isBucket(from)
-      ? "check the source's name"
-      : "check that the source's disk is mounted";
-    const hint = `${cause}; if those files are meant to go, run \`${line}\``;
+    const refusal = ADVICE_OF_REFUSAL[error.code];
+    if (refusal === undefined) throw error;
+    const line = commandLineOf(corrected(typed, { option: refusal.option }));
+    const hint = `${refusal.check}, run \`${line}\` once`;
     throw new EngineError(error.code, error.message, { hint });
   });
 }
@@ -233,8 +237,9 @@ function watchedPlaces(
   if (options["watch"] !== true && options["unit"] !== true) return null;
   if (options["size-only"] === true)
     throw usage("--watch copies every change, so it cannot be used with --size-only");
-  if (options["allow-empty-source"] === true)
-    throw usage("--watch follows each deletion, so it cannot be used with --allow-empty-source");
+  for (const name of ["allow-empty-source", "max-delete"])
+    if ((options[name] ?? false) !== false)
+      throw usage(`--watch follows each deletion, so it cannot be used with --${name}`);
   if (isBucket(from) && isBucket(to)) return { from, to };
   const directory = quoteIfUnsafe(isBucket(from) ? typed.target : typed.source);
   throw usage(

@@ -226,7 +226,7 @@ const s3Sync: CommandSpec = {
     ...headerOptions,
     ...SHARED_OPTIONS,
   ],
-  errors: [...WRITE_ERRORS, "EMPTY_SOURCE", "UNKNOWN_SOURCE"],
+  errors: [...WRITE_ERRORS, "EMPTY_SOURCE", "UNKNOWN_SOURCE", "TOO_MANY_DELETIONS"],
   hints: STORE_HINTS,
   examples: [
     "cairn s3 sync ./site s3://docs/site",

@@ -35,34 +35,15 @@ const MODEL = "an import destroys only";
 export const copierMutants: readonly Mutant[] = [
   bug("size-decides", "a change of equal size", ['if («keeps === "same-size"»)', "true"]),
   bug("deletes-after-failure", "after a failed copy", ["this.tally.failed === 0", "true"]),
-  bug("empty-source-deletes", "a source without files", [
-    "«doubt !== null») throw this.refusalOf",
-    "false",
+  bug("empty-source-deletes", "a source without files", ["&& «!hasFiles» &&", "false"]),
+  bug("missing-disk-deletes", "while its disk is away", ["if («bare != null»)", "false"]),
+  bug("other-mount-deletes", "finds another mount", ["return «replaced === undefined» ?", "true"]),
+  bug("forgets-missing-disk", "while its disk is away", [
+    "deletesExtra && allowsNewSource",
+    "true",
   ]),
-  bug("stray-file-deletes", "is refused twice", [
-    'folder === "" && held.sharedCount === 0',
-    "false",
-  ]),
-  bug("mount-point-deletes", "an empty mount point", [
-    "disks?.hasFolder(doubt.folder) === true",
-    "false",
-  ]),
-  bug("missing-disk-deletes", "while its disk is away", ["unmountedPoint !== null", "false"]),
-  bug("other-mounts-trusted", "most files may go only", ["disks?.isAsBefore() ?? true", "true"]),
-  bug("unknown-source-deletes", "never found complete", ["«lostCount === 0» ||", "true"]),
-  bug("partial-source-recorded", "never found complete", ["!comparison.hasExtra", "true"]),
-  bug("unlisted-target-recorded", "never found complete", ["(«this.listsTarget()» &&", "true"]),
-  bug("other-job-trusted", "never found complete", ["Bun.hash(«job»)", '""']),
-  bug("new-mount-inherits-trust", "finds another mount", [
-    "new Set(«this.remembered.some(this.isReplaced)»",
-    "false",
-  ]),
-  bug("ignores-lost-files", "is refused twice", [
-    "lost.count > LOST_COUNT_RATIO_MAX * held.count",
-    "false",
-  ]),
-  bug("ignores-lost-bytes", "is refused twice", [
-    "lost.bytes > LOST_BYTES_RATIO_MAX * held.bytes",
+  bug("passes-max-delete", "each option lifts one guard", [
+    "absent.length > deletionsMax",
     "false",
   ]),
   bug("copies-before-refusal", "a long listing", ["if («!mayCopy»)", "false"]),

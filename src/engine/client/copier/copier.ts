@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { pluralized, sizeText } from "../../base/text.ts";
-import { Comparison, type Doubt } from "./comparison.ts";
+import { Comparison, foldersAbove } from "./comparison.ts";
 import type { NameFilter } from "./filter.ts";
 import {
   type Content,
@@ -48,10 +48,12 @@ export type CopyPlan = {
   readonly moves: boolean;
   /** Deletes the names of the target that the source lacks. */
   readonly deletesExtra: boolean;
-  /** Lets `deletesExtra` act although a folder of the source looks like a disk that is not mounted. */
+  /** Lets `deletesExtra` act although the source has no file. */
   readonly allowsEmptySource?: boolean;
-  /** Lets `deletesExtra` act although no earlier copy found the source whole on its present mounts. */
+  /** Lets `deletesExtra` act although the source lacks a known mount, which is then forgotten. */
   readonly allowsNewSource?: boolean;
+  /** The most names that `deletesExtra` may delete. With more, nothing is copied or deleted. */
+  readonly deletionsMax?: number | undefined;
   /** The disks of a source that is a directory. */
   readonly disks?: SourceDisks | undefined;
   readonly isDryRun: boolean;
@@ -86,11 +88,12 @@ export class Copier {
 
   /** Copies all that the filter accepts. A name that fails is reported and counted, and the others go on. */
   async copyTree(): Promise<void> {
-    const { source, target, filter, deletesExtra, allowsEmptySource, signal } = this.plan;
-    const kept = this.listsTarget() ? target.list(filter) : null;
+    const { source, target, filter, keeps, deletesExtra, signal } = this.plan;
+    // The target is listed only if it matters what it has.
+    const kept = keeps !== "none" || deletesExtra ? target.list(filter) : null;
     const comparison = new Comparison(deletesExtra);
     let jobs: Job[] = [];
-    let mayCopy = !deletesExtra || allowsEmptySource === true;
+    let mayCopy = !deletesExtra;
     for await (const [found, other] of pairsOf(source.list(filter), kept)) {
       signal.throwIfAborted();
       const existing = other === null || isGap(other) ? null : other;
@@ -135,11 +138,6 @@ export class Copier {
     if (batch.length > 0) await flush();
   }
 
-  /** The target is listed only if it matters what it has. */
-  private listsTarget(): boolean {
-    return this.plan.keeps !== "none" || this.plan.deletesExtra;
-  }
-
   private async compareAll(): Promise<Comparison> {
     const { source, target, filter, deletesExtra, signal } = this.plan;
     const comparison = new Comparison(deletesExtra);
@@ -150,48 +148,49 @@ export class Copier {
     return comparison;
   }
 
-  /** Throws if a folder of the source may be a disk that is not mounted. Otherwise it records the source's disks. */
+  /** Throws if a guard forbids the deletions. Otherwise it records the source's disks. */
   private async checkSource(comparison: Comparison): Promise<void> {
-    const { disks, allowsEmptySource = false, deletesExtra, isDryRun } = this.plan;
+    const { disks, allowsNewSource = false, deletesExtra, isDryRun } = this.plan;
     disks?.look();
-    if (!allowsEmptySource) this.refuseDoubtfulSource(comparison);
-    if (isDryRun) return;
-    await disks?.remember(comparison.folders(), {
-      isWhole: deletesExtra || (this.listsTarget() && !comparison.hasExtra),
-      forgetsMissing: deletesExtra && allowsEmptySource,
-    });
+    const absent = comparison.absent();
+    if (!allowsNewSource) this.refuseMissingMount(absent);
+    this.refuseDeletions(absent, comparison.folders.size > 0);
+    if (!isDryRun) await disks?.remember(comparison.folders, deletesExtra && allowsNewSource);
   }
 
-  private refuseDoubtfulSource(comparison: Comparison): void {
-    const { source, target, disks, allowsNewSource = false } = this.plan;
-    const doubt = comparison.doubtIn(disks);
-    if (doubt !== null) throw this.refusalOf(doubt);
-    const lostCount = comparison.absent().length;
-    if (lostCount === 0 || allowsNewSource || disks === undefined || disks.isAsBefore()) return;
-    throw new EngineError(
-      "UNKNOWN_SOURCE",
-      `--delete would remove ${pluralized(lostCount, "file")} from ${target.placeOf("")}, and no earlier sync by this user found ${source.placeOf("")} complete on its present disk`,
-    );
+  private refuseMissingMount(absent: readonly Entry[]): void {
+    const { disks } = this.plan;
+    if (disks === undefined) return;
+    for (const folder of new Set(absent.flatMap(({ name }) => foldersAbove(name)))) {
+      const cause = disks.missingMountOf(folder);
+      if (cause === null) continue;
+      const lost = absent.filter(({ name }) => name.startsWith(folder));
+      throw new EngineError("UNKNOWN_SOURCE", `${cause}, and ${this.lossText(lost, folder)}`);
+    }
   }
 
-  private refusalOf({ folder, held, lost, unmountedPoint }: Doubt): EngineError {
-    const { source, target } = this.plan;
-    const amountOf = ({ count, bytes }: typeof lost): string =>
-      `${pluralized(count, "file")} (${sizeText(bytes)})`;
-    const has =
-      held.count === 0
-        ? "no file to copy"
-        : held.sharedCount === 0
-          ? "no file in common with the target"
-          : `only ${amountOf(held)}`;
-    const cause =
-      unmountedPoint === null
-        ? `${source.placeOf(folder)} has ${has}`
-        : `nothing is mounted on ${unmountedPoint}`;
-    return new EngineError(
-      "EMPTY_SOURCE",
-      `${cause}, and --delete would remove ${amountOf(lost)} from ${target.placeOf(folder)}`,
-    );
+  private refuseDeletions(absent: readonly Entry[], hasFiles: boolean): void {
+    const {
+      source,
+      allowsEmptySource = false,
+      deletionsMax = Number.POSITIVE_INFINITY,
+    } = this.plan;
+    if (absent.length > 0 && !hasFiles && !allowsEmptySource)
+      throw new EngineError(
+        "EMPTY_SOURCE",
+        `${source.placeOf("")} has no file to copy, and ${this.lossText(absent, "")}`,
+      );
+    if (absent.length > deletionsMax)
+      throw new EngineError(
+        "TOO_MANY_DELETIONS",
+        `${this.lossText(absent, "")}, and --max-delete is ${deletionsMax}`,
+      );
+  }
+
+  private lossText(lost: readonly Entry[], folder: string): string {
+    const bytes = lost.reduce((sum, { size }) => sum + size, 0);
+    const amount = `${pluralized(lost.length, "file")} (${sizeText(bytes)})`;
+    return `--delete would remove ${amount} from ${this.plan.target.placeOf(folder)}`;
   }
 
   private async runAll(jobs: readonly Job[]): Promise<void> {
