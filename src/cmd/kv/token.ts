@@ -56,7 +56,10 @@ const create = command({
         "make no secret: on the etcd port, a client certificate with this common name has the grants; needs tls.clientCa",
     },
   ],
-  errors: [...ETCD_ERRORS, "BAD_CONFIG"],
+  errors: [...ETCD_ERRORS, "BAD_CONFIG", "KV_CONDITION"],
+  hints: {
+    KV_CONDITION: "`cairn token list` shows the tokens; rotate one to give it a new secret",
+  },
   examples: [
     "cairn token create shop --grant 'kv:shop/*:rw' --grant 'kv:config/*:r'",
     "cairn token create kube-apiserver --certificate --grant 'kv:*:rw'",

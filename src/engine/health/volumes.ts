@@ -71,7 +71,7 @@ export function overdueSnapshotProblems(volumes: readonly VolumeAnswer[]): Probl
             `a scheduled snapshot of volume ${name} is overdue`,
             `the scheduled snapshot of volume ${name} is ${overdueText(overdueSnapshot)}`,
           ),
-          fix: `it is taken once that cause has ended; \`cairn volume snapshot list ${name}\` shows the space that snapshots hold, and \`cairn volume set ${name} --snapshot-schedule\` can keep fewer, or turn the schedule off`,
+          fix: `it is taken once that cause has ended; \`cairn volume snapshot list ${name}\` shows the space that snapshots hold, and \`cairn volume set ${name} --snapshot-schedule off\` ends the schedule, which can also keep fewer`,
         },
   );
   const moreCount = problems.length - VOLUME_PROBLEMS_MAX;

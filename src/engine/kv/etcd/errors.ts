@@ -76,7 +76,7 @@ const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string, prefix?: st
     "the store has keys, and an import needs an empty one: `cairn kv delete --prefix ''` deletes them all",
   ],
   "bad-import": ["invalid", "the revisions of the import are impossible"],
-  "token-exists": ["invalid", "a token has that name already"],
+  "token-exists": ["conflict", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],
 };
