@@ -170,4 +170,11 @@ test("an import loses, locks and exposes nothing", async () => {
     ]).toEqual([403, 5]);
   }
   expect([await differencesAfter("shut", true), await statusOf("shut/k")]).toEqual([[], 200]);
+  for (const Key of ["k", "second", "third"]) await own.deleteObject({ ...shut, Key });
+  await own.deleteBucket(shut);
+  for (const _ of [1, 2])
+    expect([await differencesAfter("shut"), await statusOf("shut/k")]).toEqual([
+      [expect.stringContaining("policy was changed in Cairn")],
+      403,
+    ]);
 }, 120_000);

@@ -105,11 +105,12 @@ export class BucketImporter {
     for (const note of notes) await job.report("note", path, note);
     const [sourceAcl, targetAcl] = await Promise.all([this.readSource("acl"), readOwn("acl")]);
     if (typeof targetAcl === "string") this.present = await readSettings(readOwn);
-    // A bucket that was deleted starts anew, except for what no run has been allowed to set.
-    const withheld = ACCESS_SETTINGS.filter((name) => record?.[name]?.length === 0);
+    // A bucket that was deleted starts anew, except for its policy and what no run has been allowed to set.
+    const lasting = Object.entries(record ?? {}).filter(
+      ([name, states]) => name === "policy" || (name !== OWN && states.length === 0),
+    );
     if (this.present !== null) this.record = record;
-    else if (withheld.length > 0)
-      this.record = Object.fromEntries(withheld.map((name) => [name, []]));
+    else if (lasting.length > 0) this.record = Object.fromEntries(lasting);
     this.hasUnknownPast =
       record === null &&
       (this.present !== null || (await job.records.read(earlierRecordName(path))) !== null);
