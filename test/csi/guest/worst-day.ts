@@ -14,8 +14,9 @@ export async function killDuringFormat(bench: KubernetesGuest): Promise<void> {
   const volume = await createClaim(bench, "late", "8Gi");
   await createPod(bench, "late");
   await bench.guest.until(`[ -e /run/cairn-volumes/csi/${volume}.json ]`);
-  await bench.guest.run(`until pgrep -x mkfs.ext4; do sleep 0.1; done
+  await bench.guest.run(`until pkill -STOP -x mkfs.ext4; do sleep 0.1; done
 kill -STOP $(pgrep -f 'attach ${volume}')
+pkill -CONT -x mkfs.ext4
 until ps -o stat= -C mkfs.ext4 | grep D; do pgrep -x mkfs.ext4; sleep 1; done
 ${KILL_PLUGIN}`);
   await furtherWrites(bench, "late");
