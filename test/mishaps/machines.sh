@@ -34,7 +34,7 @@ if [[ $1 =~ start && $pid = 0 ]]; then
   INVOCATION_ID=1 BUN_TMPDIR=${BUN_TMPDIR:-/var/cache}
   [ -z "$(line AmbientCapabilities)" ] || rights='--inh-caps +net_bind_service --ambient-caps +net_bind_service'
   setsid $wrapper setpriv --reuid cairn --regid cairn --clear-groups $rights \
-    env $variables $(line ExecStart) < /dev/null > "$MACHINE/log" 2>&1 &
+    env $variables $(line ExecStart | tr -d '"') < /dev/null > "$MACHINE/log" 2>&1 &
   echo $! > "$MACHINE/pid"
 fi
 [ "$1" != show ] || printf 'MainPID=%s\nActiveState=failed\nUnitFileState=enabled\nLoadState=loaded\nStatusText=%s\n' \
