@@ -12,14 +12,18 @@ import { noteText } from "../../engine/log/format/note.ts";
 import { command } from "../cli/spec.ts";
 import { logOption, nodeOption } from "./options.ts";
 
-/** Whether the first node that answers says that the log is held. A reader without a token is not told. */
-const isLogHeld = (cluster: ClientCluster | null): Promise<boolean> =>
-  Promise.any(
-    (cluster?.nodes ?? []).map((node) => callAdminPort(node, "GET /status", LOCATE_MS)),
-  ).then(
+/**
+ * Whether the log is held. The node that has served the checkpoint is asked if it is known, since another
+ * may hang. A reader without a token is not told.
+ */
+function isLogHeld({ nodes }: ClientCluster, address: string): Promise<boolean> {
+  const server = nodes.find(({ log }) => log === address);
+  const asked = server === undefined ? nodes : [server];
+  return Promise.any(asked.map((node) => callAdminPort(node, "GET /status", LOCATE_MS))).then(
     ({ log }) => log?.isHeld === true,
     () => false,
   );
+}
 
 export const logCheckpoint = command({
   name: "log checkpoint",
@@ -48,13 +52,13 @@ export const logCheckpoint = command({
   examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
   async run(ctx) {
     const access = await openLogAccess(ctx);
-    const { checkpoint, note } = await readHead(
-      freshestLogSource(access),
-      access.vkey,
-      ctx.options.size,
-    );
+    let address = "";
+    const source = freshestLogSource(access, undefined, (chosen) => {
+      address = chosen;
+    });
+    const { checkpoint, note } = await readHead(source, access.vkey, ctx.options.size);
     const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
-    const text = noteText(note) + ((await isLogHeld(access.cluster)) ? HELD_LOG_MARK : "");
+    const text = noteText(note) + ((await isLogHeld(access.cluster, address)) ? HELD_LOG_MARK : "");
     await ctx.answer(
       {
         origin: checkpoint.origin,
