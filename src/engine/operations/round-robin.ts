@@ -33,6 +33,8 @@ const AGAIN_MS = 200;
 const LIVENESS_MS = 1_000;
 /** The least time left for which the nodes are tried again. With less, the request would only time out. */
 const ROUND_MS_MIN = 500;
+/** The shares of the time left that are kept for a node without a quorum, while the others are probed. */
+const KEPT_SHARES = 4;
 /** How often a node that has not answered a request yet is asked whether it still has a quorum. */
 const WATCH_MS = 500;
 
@@ -128,7 +130,8 @@ export function* tryRoundRobin<Node extends AdminNode, T>(
       return null;
     }
     for (const [at, node] of nodes.toSorted((a, b) => rank(a) - rank(b)).entries()) {
-      const withinMs = Math.min(LIVENESS_MS, Math.ceil(leftMs() / (nodes.length - at)));
+      const shareCount = nodes.length - at + (withoutQuorum.length > 0 ? KEPT_SHARES : 0);
+      const withinMs = Math.min(LIVENESS_MS, Math.ceil(leftMs() / shareCount));
       const standing = yield* probeStanding(deps, node, withinMs);
       if (standing instanceof EngineError) failed.push(standing);
       else if (standing === "no-quorum") withoutQuorum.push(node);
