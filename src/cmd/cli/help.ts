@@ -73,6 +73,7 @@ export const EXIT_STATUS = [
   [6, "unavailable: no quorum, not ready, or timed out"],
   [7, "corrupt data or failed verification"],
   [8, "a check found differences or problems"],
+  [9, "`status`: all is well, except that a restored log is held"],
   ["130, 143", "ended by SIGINT, SIGTERM"],
 ] as const;
 

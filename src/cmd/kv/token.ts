@@ -12,6 +12,7 @@ import { escapeCell } from "../../engine/client/kv.ts";
 import type { RouteArgs } from "../../engine/operations/admin-calls.ts";
 import { retryRulesFor } from "../../engine/operations/round-robin.ts";
 import { random } from "../../engine/os/random.ts";
+import { type FindExisting, ignoringExisting } from "../cli/ignore-existing.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -129,4 +130,10 @@ const rotate = command({
   },
 });
 
-export const tokenCommands = [create, list, rotate, revoke];
+const findToken: FindExisting = async (ctx) => {
+  const { tokens } = await ask(ctx, "GET /tokens", {});
+  const found = tokens.find(({ name }) => name === ctx.args["name"]);
+  return found === undefined ? null : escapeCell(found.name, null);
+};
+
+export const tokenCommands = [ignoringExisting(create, findToken), list, rotate, revoke];

@@ -4,14 +4,17 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
+import { ignoringExisting } from "../cli/ignore-existing.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
 import {
   changeIdentities,
+  creatorOf,
   deleter,
   IDENTITY_ERRORS as errors,
   fetchIdentities,
+  fetchLastingKeys,
   IDENTITY_HINTS as hints,
   isDisabledBy,
   mustChange,
@@ -257,7 +260,12 @@ const policyShow = command({
 });
 
 export const identityCommands: readonly CommandSpec[] = [
-  userCreate,
+  ignoringExisting(userCreate, async (ctx) => {
+    const user = (await fetchLastingKeys(ctx)).find(
+      ({ accessKey, identity }) => accessKey === ctx.args["name"] && identity?.parent === null,
+    );
+    return user === undefined ? null : quoteIfUnsafe(user.accessKey);
+  }),
   userList,
   userUpdate,
   userSwitch(
@@ -272,14 +280,17 @@ export const identityCommands: readonly CommandSpec[] = [
     "cairn s3 user delete alice --yes",
     "with its service accounts and temporary keys",
   ),
-  groupCreate,
+  creatorOf("groups", groupCreate),
   groupList,
   groupUpdate,
   deleter("group", "groups", "cairn s3 group delete staff --yes", "that has no users"),
-  policySetter(
-    "create",
-    "Create a named policy, for users and groups",
-    "cairn s3 policy create uploads policy.json",
+  creatorOf(
+    "policies",
+    policySetter(
+      "create",
+      "Create a named policy, for users and groups",
+      "cairn s3 policy create uploads policy.json",
+    ),
   ),
   policyList,
   policyShow,

@@ -1,11 +1,14 @@
 /**
  * What the commands for access keys, users, groups, policies, issuers and roles share.
  */
+import { expiryOf, type ReceivedKey } from "../../engine/admin/key-state.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { shellQuote } from "../../engine/base/text.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { readText, type SizeLimit } from "../../engine/os/read-whole.ts";
 import type { Declaration, DeclarationMode } from "../../engine/s3/identity/declaration.ts";
+import { ignoringExisting } from "../cli/ignore-existing.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
 
@@ -123,6 +126,42 @@ export const namesIn = (given: readonly string[]): string[] | undefined =>
 
 export const fetchIdentities = async (ctx: Pick<Context, "cluster" | "timeoutMs">) =>
   requestCluster(await resolveCluster(ctx.cluster), "GET /s3/identities", ctx.timeoutMs);
+
+/** Makes a `create` of a group, a policy, an issuer or a role take `--ignore-existing`. */
+export const creatorOf = (
+  section: "groups" | "policies" | "issuers" | "roles",
+  spec: CommandSpec,
+): CommandSpec =>
+  ignoringExisting(spec, async (ctx) => {
+    const found = (await fetchIdentities(ctx))[section].find(
+      ({ name }) => name === ctx.args["name"],
+    );
+    return found === undefined ? null : quoteIfUnsafe(found.name);
+  });
+
+/** The keys and users that have neither been revoked nor expired. A disabled one can be enabled again. */
+export async function fetchLastingKeys(
+  ctx: Pick<Context, "cluster" | "timeoutMs">,
+): Promise<ReceivedKey[]> {
+  const { keys } = await requestCluster(
+    await resolveCluster(ctx.cluster),
+    "GET /s3/keys",
+    ctx.timeoutMs,
+  );
+  return keys.filter(
+    (key) => !key.isRevoked && (expiryOf(key) ?? Number.POSITIVE_INFINITY) > Date.now(),
+  );
+}
+
+/** The refusal of a second key for one purpose, which nobody would know to revoke. */
+export const secondKeyError = ({ accessKey, name }: ReceivedKey): EngineError =>
+  new EngineError(
+    "S3_CONFLICT",
+    `the key ${quoteIfUnsafe(accessKey)} has the name ${quoteIfUnsafe(name ?? "")} already`,
+    {
+      hint: `choose another name, or give that key a new secret with \`cairn s3 key update ${shellQuote(accessKey)} --new-secret\``,
+    },
+  );
 
 export function mustChange<T extends object>(change: T): T {
   if (Object.values(change).some((value) => value !== undefined)) return change;

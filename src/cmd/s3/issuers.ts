@@ -11,6 +11,7 @@ import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
 import {
   changeIdentities,
+  creatorOf,
   endingWith,
   IDENTITY_ERRORS as errors,
   fetchIdentities,
@@ -208,7 +209,7 @@ const issuerRevoke = command({
 });
 
 export const issuerCommands: readonly CommandSpec[] = [
-  issuerCreate,
+  creatorOf("issuers", issuerCreate),
   issuerList,
   issuerUpdate,
   issuerRevoke,

@@ -4,22 +4,30 @@
 
 import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
-import { expiryOf, expiryText, withStates } from "../../engine/admin/key-state.ts";
+import {
+  expiryOf,
+  expiryText,
+  type ReceivedKey,
+  withStates,
+} from "../../engine/admin/key-state.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/api/auth/keys.ts";
+import { ignoringExisting } from "../cli/ignore-existing.ts";
 import { makeStdoutPrivate } from "../cli/out.ts";
 import { Refusal } from "../cli/refusal.ts";
-import { type Context, command } from "../cli/spec.ts";
+import { type AnyContext, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
 import {
   accountsEndingWith,
   changeIdentities,
+  fetchLastingKeys,
   IDENTITY_ERRORS,
   isDisabledBy,
   namesText,
+  secondKeyError,
   secretFrom,
   secretOptions,
   statusOptions,
@@ -80,7 +88,20 @@ async function takenOverSecret(options: Parameters<typeof secretFrom>[0]): Promi
   );
 }
 
-export const keyCreate = command({
+/** The key that has the ID or the name of a new one. A service account's name counts only below its parent. */
+async function findNamesake(
+  ctx: Pick<AnyContext, "cluster" | "timeoutMs" | "options">,
+): Promise<ReceivedKey | undefined> {
+  const { name, parent = null, "access-key": accessKey } = ctx.options;
+  if (!name && accessKey === undefined) return undefined;
+  return (await fetchLastingKeys(ctx)).find((key) =>
+    accessKey === undefined
+      ? key.name === name && (key.identity?.parent ?? null) === parent
+      : key.accessKey === accessKey,
+  );
+}
+
+const keyMaker = command({
   name: "s3 key create",
   printsSecret: true,
   summary: "Create an access key and print its secret, once",
@@ -88,7 +109,7 @@ export const keyCreate = command({
   args: [],
   options: [
     { ...grantOption, description: "what the key may do; a key needs one, or a --parent" },
-    { ...nameOption, description: "what the key is for, as `s3 key list` shows it" },
+    { ...nameOption, description: "what the key is for; no other key may have that name" },
     {
       name: "access-key",
       type: "string",
@@ -125,6 +146,8 @@ export const keyCreate = command({
     const { parent, policy, expires } = ctx.options;
     if (parent === undefined && policy !== undefined)
       throw new EngineError("USAGE", "--policy is for a service account: give its --parent");
+    const namesake = accessKey === undefined ? await findNamesake(ctx) : undefined;
+    if (namesake !== undefined) throw secondKeyError(namesake);
     if (parent !== undefined) {
       if (ctx.options.grant.length > 0)
         throw new EngineError(
@@ -169,6 +192,11 @@ export const keyCreate = command({
       "`cairn s3 bucket share BUCKET` makes a key that comes with the endpoint and authority",
     );
   },
+});
+
+export const keyCreate = ignoringExisting(keyMaker, async (ctx) => {
+  const found = await findNamesake(ctx);
+  return found === undefined ? null : quoteIfUnsafe(found.accessKey);
 });
 
 const updateOptions = [

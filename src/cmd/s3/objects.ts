@@ -1,5 +1,5 @@
 /**
- * `cairn s3 bucket`, `ls`, `head`, `rm` and `presign`. They speak S3 to a gateway, like any other
+ * `cairn s3 bucket list`, `ls`, `head`, `rm` and `presign`. They speak S3 to a gateway, like any other
  * client.
  */
 import { EngineError } from "../../engine/base/errors.ts";
@@ -9,7 +9,7 @@ import { type BucketPrefix, BucketSide } from "../../engine/client/copier/bucket
 import type { Entry } from "../../engine/client/copier/side.ts";
 import { type S3Client, versionQuery } from "../../engine/client/s3.ts";
 import type { XmlElement } from "../../engine/s3/api/body/xml.ts";
-import { BYPASS_HEADER, LOCK_ENABLED_HEADER } from "../../engine/s3/api/lock/headers.ts";
+import { BYPASS_HEADER } from "../../engine/s3/api/lock/headers.ts";
 import { type AnyContext, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
@@ -17,13 +17,11 @@ import {
   objectArg,
   openPresigner,
   openS3Client,
-  parseBucketArg,
   parseObjectArg,
   quoteIfUnsafe,
   S3_ERRORS,
   splitObjectPath,
 } from "./address.ts";
-import { beginAudit } from "./audit/bucket.ts";
 import {
   filterIn,
   folderFilterIn,
@@ -34,73 +32,9 @@ import {
 } from "./copy-options.ts";
 import { displayOf, runCopier } from "./copy-output.ts";
 import { folderOf, hasKeysBelow, lastStep } from "./places.ts";
-import { refuseWatchedBucket } from "./watch-guards.ts";
 
 const EXPIRES_MS_MAX = 7 * 86_400_000;
 const SIZE_WIDTH = 12;
-const bucketArg = {
-  name: "bucket",
-  description: "3 to 63 lower-case letters, digits, dots, dashes",
-} as const;
-
-export const bucketCreate = command({
-  name: "s3 bucket create",
-  spellings: ["s3 mb"],
-  summary: "Create a bucket",
-  args: [bucketArg],
-  options: [
-    {
-      name: "public-read",
-      type: "flag",
-      description: "let anyone list and read it, without a key",
-    },
-    { name: "audit", type: "flag", description: "commit every change to the log" },
-    {
-      name: "lock",
-      spellings: ["with-lock"],
-      type: "flag",
-      description: "turn on Object Lock and versioning, for good",
-    },
-    {
-      name: "ignore-existing",
-      spellings: ["p"],
-      type: "flag",
-      description: "succeed if it exists",
-    },
-    { name: "region", type: "string", value: "NAME", description: "ignored: there is one region" },
-    ...accessOptions,
-  ],
-  errors: [...S3_ERRORS, "S3_CONFLICT"],
-  examples: ["cairn s3 bucket create docs"],
-  async run(ctx) {
-    const bucket = parseBucketArg(ctx.args.bucket);
-    const headers = {
-      ...(ctx.options["public-read"] && {
-        "x-amz-acl": "public-read",
-        "x-cairn-public-objects": "true",
-      }),
-      ...(ctx.options.lock && { [LOCK_ENABLED_HEADER]: "true" }),
-    };
-    const body = "<CreateBucketConfiguration/>"; // without a body, an existing bucket is no error
-    const client = await openS3Client(ctx);
-    try {
-      await client.headersOf({ method: "PUT", path: bucket, headers, body });
-    } catch (error) {
-      const exists = error instanceof EngineError && error.code === "S3_CONFLICT";
-      if (!exists || !ctx.options["ignore-existing"]) throw error;
-      return ctx.answer({ bucket, created: false }, `${bucket} exists, and stays as it is`);
-    }
-    if (!ctx.options.audit) return ctx.answer({ bucket, created: true }, `created ${bucket}`);
-    const { id } = await beginAudit(ctx, client, bucket).catch((error: unknown) => {
-      ctx.logLine(`${bucket} exists but is not audited; run \`cairn s3 bucket audit ${bucket}\``);
-      throw error;
-    });
-    await ctx.answer(
-      { bucket, created: true, auditId: id },
-      `created ${bucket}, audited with the ID ${id}`,
-    );
-  },
-});
 
 async function listBuckets(ctx: Pick<Context, "answer">, client: S3Client): Promise<void> {
   for (let query = {}; ;) {
@@ -123,28 +57,6 @@ export const bucketList = command({
   errors: S3_ERRORS,
   examples: ["cairn s3 bucket list"],
   run: async (ctx) => listBuckets(ctx, await openS3Client(ctx)),
-});
-
-export const bucketDelete = command({
-  name: "s3 bucket delete",
-  spellings: ["s3 rb"],
-  summary: "Delete an empty bucket",
-  args: [bucketArg],
-  options: [
-    { name: "force", type: "flag", description: "first delete its objects, but not old versions" },
-    ...accessOptions,
-  ],
-  errors: [...S3_ERRORS, "S3_CONFLICT"],
-  examples: ["cairn s3 bucket delete docs"],
-  async run(ctx) {
-    const bucket = parseBucketArg(ctx.args.bucket);
-    const client = await openS3Client(ctx);
-    await refuseWatchedBucket(client, bucket);
-    if (ctx.options.force) await deleteFolders(ctx, client, [{ bucket, prefix: "" }]);
-    if (ctx.options.force && ctx.signal.aborted) return;
-    await client.headersOf({ method: "DELETE", path: bucket });
-    await ctx.answer({ bucket, deleted: true }, `deleted ${bucket}`);
-  },
 });
 
 const timeText = (iso: string): string => iso.slice(0, 19).replace("T", " ");
@@ -261,7 +173,7 @@ export const s3Head = command({
 });
 
 /** Deletes the objects below the folders, as far as --exclude and --include take them. */
-async function deleteFolders(
+export async function deleteFolders(
   ctx: AnyContext,
   client: S3Client,
   folders: readonly BucketPrefix[],

@@ -5,6 +5,7 @@ import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
   changeIdentities,
+  creatorOf,
   deleter,
   IDENTITY_ERRORS as errors,
   fetchIdentities,
@@ -104,10 +105,13 @@ const roleList = command({
 });
 
 export const roleCommands: readonly CommandSpec[] = [
-  roleSetter(
-    "create",
-    "Give named policies to some subjects or groups of an issuer",
-    "cairn s3 role create staff --issuer corp --group staff --policy readonly",
+  creatorOf(
+    "roles",
+    roleSetter(
+      "create",
+      "Give named policies to some subjects or groups of an issuer",
+      "cairn s3 role create staff --issuer corp --group staff --policy readonly",
+    ),
   ),
   roleList,
   roleSetter(

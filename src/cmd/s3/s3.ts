@@ -9,21 +9,15 @@ import { s3Audit } from "./audit/audit.ts";
 import { bucketAudit } from "./audit/bucket.ts";
 import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
+import { bucketCreate } from "./bucket/create.ts";
+import { bucketDelete } from "./bucket/delete.ts";
 import { bucketClass, s3Coding } from "./coding.ts";
 import { bucketExpire } from "./expire.ts";
 import { identityCommands } from "./identities.ts";
 import { s3Import } from "./import.ts";
 import { issuerCommands } from "./issuers.ts";
 import { keyCreate, keyList, keyRevoke, keyUpdate } from "./keys.ts";
-import {
-  bucketCreate,
-  bucketDelete,
-  bucketList,
-  s3Head,
-  s3Ls,
-  s3Presign,
-  s3Rm,
-} from "./objects.ts";
+import { bucketList, s3Head, s3Ls, s3Presign, s3Rm } from "./objects.ts";
 import { s3Gc, s3Scrub, s3Status } from "./operate.ts";
 import { bucketAcls, bucketPrivate, bucketPublic } from "./public.ts";
 import { roleCommands } from "./roles.ts";

@@ -16,6 +16,7 @@ import {
 } from "../../engine/s3/api/client-settings.ts";
 import { command } from "../cli/spec.ts";
 import { nodeOption, parseHttpUrl, S3_ERRORS, splitObjectPath } from "./address.ts";
+import { fetchLastingKeys, secondKeyError } from "./identity-options.ts";
 
 function scriptOf(bucket: string, settings: ClientSettings): string {
   const { url, accessKey, secretKey, authority } = settings;
@@ -51,7 +52,7 @@ export const bucketShare = command({
     },
     nodeOption,
   ],
-  errors: [...S3_ERRORS, "NOT_ALLOWED"],
+  errors: [...S3_ERRORS, "NOT_ALLOWED", "S3_CONFLICT"],
   examples: [
     "cairn s3 bucket share docs --name alice > alice.sh",
     "cairn s3 bucket share docs --read-only --json",
@@ -71,6 +72,10 @@ export const bucketShare = command({
     await cluster.trust.lookUpAuthority();
     const authority = (url.startsWith("https:") && (await cluster.trust.clientTls()).ca) || null;
     const grants = [`${bucket}:${ctx.options["read-only"] ? "rl" : "rwld"}`];
+    const namesake = (name ? await fetchLastingKeys(ctx) : []).find(
+      (each) => each.name === name && each.grants.join() === grants.join(),
+    );
+    if (namesake !== undefined) throw secondKeyError(namesake);
     const { accessKey, secretKey } = await requestCluster(
       cluster,
       "POST /s3/add-key",

@@ -17,13 +17,16 @@ import { type Context, command } from "../cli/spec.ts";
 import { statusLines } from "./screen.ts";
 
 const EXIT: Readonly<Record<HealthState, number>> = { healthy: 0, degraded: 8, unavailable: 6 };
+const EXIT_LOG_HELD = 9;
+const exitStatusFor = ({ state, isOnlyLogHeld }: OverviewAnswer): number =>
+  state === "degraded" && isOnlyLogHeld === true ? EXIT_LOG_HELD : EXIT[state];
 const WATCH_EVERY_MS = 1_000;
 
 export const statusCommand = command({
   name: "status",
   summary: "Show the nodes and all four services on one screen",
   details:
-    "Exits with 0 if the cluster is healthy, 8 if it is degraded, and 6 if it has no quorum or no node answers.",
+    "Exits with 0 if the cluster is healthy, 8 if it is degraded, and 6 if it has no quorum or no node answers. It exits with 9 if its only problem is that a restored log waits for `log resume`.",
   args: [],
   options: [
     { name: "watch", type: "flag", description: "keep the screen up to date until Ctrl-C" },
@@ -48,7 +51,7 @@ export const statusCommand = command({
     if (ctx.options.watch)
       return pollAndDisplay(ctx, WATCH_EVERY_MS, () => poll(cluster, ctx.timeoutMs));
     const overview = await overviewOf(cluster, ctx.timeoutMs);
-    ctx.exitWith(EXIT[overview.state]);
+    ctx.exitWith(exitStatusFor(overview));
     await ctx.answer(overview, statusLines(overview).join("\n"));
     if (overview.problems.length > 0 && !ctx.json)
       ctx.logLine("`cairn doctor` looks for the causes, and says how to repair them");
@@ -61,7 +64,7 @@ async function exitStatusOf({
   timeoutMs,
 }: Pick<Context, "cluster" | "timeoutMs">): Promise<number> {
   try {
-    return EXIT[(await overviewOf(await resolveCluster(cluster), timeoutMs)).state];
+    return exitStatusFor(await overviewOf(await resolveCluster(cluster), timeoutMs));
   } catch (error) {
     if (error instanceof EngineError && ["UNAVAILABLE", "NOT_READY"].includes(error.code))
       return error.row.exit;

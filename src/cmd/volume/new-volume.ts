@@ -7,7 +7,9 @@ import type { BodyOf } from "../../engine/admin/table.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { WINDOW_MODE_WARNING } from "../../engine/health/findings.ts";
 import { DEFAULT_ANSWER } from "../../engine/volume/map.ts";
+import type { FindExisting } from "../cli/ignore-existing.ts";
 import type { Context } from "../cli/spec.ts";
+import { openVolumeClient } from "./arguments.ts";
 import {
   answerModeOption,
   chosenExclusive,
@@ -87,3 +89,12 @@ export async function reportCreated(
   if (down.length > 0)
     ctx.logLine(`${down.join(", ")} did not answer, so the volume starts degraded`);
 }
+
+/** Finds the volume that a line would create. One that a restore has left unfinished does not count. */
+export const findVolume: FindExisting = async (ctx) => {
+  const { volumes } = await (await openVolumeClient(ctx)).request("GET /volumes", {});
+  return (
+    volumes.find(({ name, isUnfinished }) => name === ctx.args["name"] && !isUnfinished)?.name ??
+    null
+  );
+};

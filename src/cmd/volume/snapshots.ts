@@ -6,11 +6,18 @@ import type { AnswerTo } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
+import { type FindExisting, ignoringExisting } from "../cli/ignore-existing.ts";
 import { commandLineOf, Refusal } from "../cli/refusal.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { openVolumeClient, volumeNameArg } from "./arguments.ts";
-import { newVolumeOptions, reportCreated, VOLUME_NAME_HELP, volumeDraftOf } from "./new-volume.ts";
+import {
+  findVolume,
+  newVolumeOptions,
+  reportCreated,
+  VOLUME_NAME_HELP,
+  volumeDraftOf,
+} from "./new-volume.ts";
 import { sizeOrDash } from "./view.ts";
 
 const snapshotArg = { name: "snapshot", description: "VOLUME:SNAPSHOT" } as const;
@@ -197,4 +204,18 @@ const remove = command({
   },
 });
 
-export const snapshotCommands: readonly CommandSpec[] = [create, list, remove, rollback, clone];
+const findSnapshot: FindExisting = async (ctx) => {
+  const named = [ctx.args["name"], ctx.args["snapshot"]].filter(Boolean).join(":");
+  const { name, snapshot } = parsed(named);
+  const client = await openVolumeClient(ctx);
+  const { snapshots } = await client.request("GET /volumes/:name/snapshots", { name });
+  return snapshots.some((each) => each.name === snapshot) ? named : null;
+};
+
+export const snapshotCommands: readonly CommandSpec[] = [
+  ignoringExisting(create, findSnapshot),
+  list,
+  remove,
+  rollback,
+  ignoringExisting(clone, findVolume),
+];

@@ -15,6 +15,7 @@ import { VolumeClient } from "../../engine/client/volume.ts";
 import { validateReply } from "../../engine/operations/admin-calls.ts";
 import { pause } from "../../engine/os/pause.ts";
 import { checkNameAndSize } from "../../engine/volume/map.ts";
+import { ignoringExisting } from "../cli/ignore-existing.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { raceAbort } from "../cli/until-aborted.ts";
@@ -23,7 +24,13 @@ import { checkExpected, expectedOption, volumeAssign } from "./assign.ts";
 import { volumeAttach } from "./attach.ts";
 import { volumeFlatten } from "./flatten.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
-import { newVolumeOptions, reportCreated, VOLUME_NAME_HELP, volumeDraftOf } from "./new-volume.ts";
+import {
+  findVolume,
+  newVolumeOptions,
+  reportCreated,
+  VOLUME_NAME_HELP,
+  volumeDraftOf,
+} from "./new-volume.ts";
 import { volumeResync } from "./resync.ts";
 import { volumeDetach, volumeSet } from "./settings.ts";
 import { deleteSnapshot, snapshotCommands } from "./snapshots.ts";
@@ -314,7 +321,7 @@ const recover = command({
 });
 
 export const volumeCommands: readonly CommandSpec[] = [
-  create,
+  ignoringExisting(create, findVolume),
   list,
   status,
   volumeSet,

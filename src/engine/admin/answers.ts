@@ -250,6 +250,7 @@ export const overviewSchema = {
   leader: orNull(text),
   services: byName({ state: text, summary: text }),
   problems: texts,
+  isOnlyLogHeld: optional(flag),
   nodes: list({
     id: text,
     state: text,

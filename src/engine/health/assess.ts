@@ -126,6 +126,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
       s3: brief(verdicts.s3),
     },
     problems: problems.map(({ text }) => text),
+    isOnlyLogHeld: (log.isHeld && problems.length === 1) || undefined,
     slow: slowParts(nodes),
     nodes: nodes.map(
       ({ status: _status, metrics: _metrics, events: _events, gap: _gap, ...node }) => node,
@@ -277,7 +278,7 @@ function assessLog(
   seen: ObservedCluster,
   log: LogReport | null,
   quorums: readonly JudgedQuorum[],
-): Verdict & { overview: LogOverview | null } {
+): Verdict & { overview: LogOverview | null; isHeld?: boolean } {
   const { nodes, leader } = seen;
   if (log === null)
     return { state: "unavailable", summary: "no node has opened it", problems: [], overview: null };
@@ -341,6 +342,7 @@ function assessLog(
       summary: signing.state === "needs-init" ? "needs `cairn log init`" : `cannot sign; ${signed}`,
       problems: [...problems, { check: "log", node: null, text, gist: text, fix }],
       overview,
+      isHeld: signing.state === "blocked" && signing.isHeld,
     };
   }
   const withheld = merge?.withheld ?? null;

@@ -113,6 +113,8 @@ export type Overview = {
     Record<ServiceName, { readonly state: ServiceState; readonly summary: string }>
   >;
   readonly problems: readonly string[];
+  /** Set if the one problem is a restored log that waits for `log resume`, as in a trial restore. */
+  readonly isOnlyLogHeld: true | undefined;
   /** Slow disks, links and CPUs. They do not count as problems, and do not affect `state`. */
   readonly slow: readonly SlowPart[];
   readonly nodes: readonly NodeOverview[];

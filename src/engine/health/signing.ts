@@ -6,7 +6,9 @@ import { LOG_HELD_ADVICE } from "../paxos/services/log-hold.ts";
 
 export type SigningState =
   | { readonly state: "ok"; readonly reason: null }
-  | { readonly state: "needs-init" | "blocked"; readonly reason: string };
+  | { readonly state: "needs-init"; readonly reason: string }
+  /** `isHeld` says that the log waits for `log resume`, and for nothing else. */
+  | { readonly state: "blocked"; readonly reason: string; readonly isHeld: boolean };
 
 export type SigningFacts = {
   readonly primary: string;
@@ -34,7 +36,9 @@ export function assessSigning(facts: SigningFacts): SigningState {
       reason: `it has no checkpoint yet: run \`cairn log init\` on ${facts.primary}, or wait a moment if the nodes were started with --peers`,
     };
   const reason = obstacle(facts);
-  return reason === null ? { state: "ok", reason } : { state: "blocked", reason };
+  if (reason === null) return { state: "ok", reason };
+  const isHeld = obstacle({ ...facts, isHeld: false, isStalled: false }) === null && facts.isHeld;
+  return { state: "blocked", reason, isHeld };
 }
 
 function obstacle(facts: SigningFacts): string | null {

@@ -1,0 +1,126 @@
+/** A script that sets a cluster up can run twice, and a drill can check its trial and clean up after itself. */
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { registry } from "../../src/cmd/registry.ts";
+import { emptyFolder, shell } from "../cli/run-cairn.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { sdkAt } from "../s3/cluster.ts";
+
+setDefaultTimeout(180_000);
+const live = liveCluster(60_000);
+
+const inFolder = (name: string): string => join(live.bench.folder, name);
+const cairn = (line: string) =>
+  live.bench.run(
+    ...line.replace("@", `${live.bench.folder}/`).split(" "),
+    "--cluster",
+    live.bench.data,
+  );
+async function must(line: string): Promise<string> {
+  const { status, stdout, stderr } = await cairn(line);
+  expect([line, status === 0 ? "" : stderr]).toEqual([line, ""]);
+  return stdout;
+}
+
+const SCRIPT = [
+  "s3 bucket create ledger --lock --audit",
+  "s3 policy create uploads @policy.json",
+  "s3 group create staff --policy uploads",
+  "s3 user create alice --group staff",
+  "s3 key create --name restic --grant ledger:rwl",
+  "s3 key create --name restic --parent alice",
+  "s3 key create --access-key web-app --secret-key a-long-secret --grant ledger:r",
+  "s3 issuer create corp https://127.0.0.1:1 --audience cairn",
+  "s3 role create staff --issuer corp --group staff --policy uploads",
+  "token create shop --grant kv:shop/*:rw",
+  "volume create data --size 16M",
+  "volume snapshot create data monday",
+  "volume clone data:monday copy",
+];
+
+test("every create refuses a duplicate with 5, and passes with --ignore-existing", async () => {
+  // A backup has a number and no name.
+  const creators = registry.filter(({ name }) => /(?<!backup) (create|clone)$/.test(name));
+  expect(creators.filter(({ name }) => !SCRIPT.some((line) => line.startsWith(name)))).toEqual([]);
+  const allow = { Effect: "Allow", Action: "s3:PutObject", Resource: "arn:aws:s3:::ledger/*" };
+  writeFileSync(
+    inFolder("policy.json"),
+    JSON.stringify({ Version: "2012-10-17", Statement: [allow] }),
+  );
+  for (const line of SCRIPT) await must(`${line} --ignore-existing`);
+  const keys = await must("s3 key list --json");
+  for (const line of SCRIPT) {
+    expect([line, (await cairn(line)).status]).toEqual([line, 5]);
+    const printsSecret = creators.find(({ name }) => line.startsWith(name))!.printsSecret;
+    const stdout = await must(`${line} --ignore-existing`);
+    expect(stdout).toEqual(
+      printsSecret ? "" : expect.stringContaining("exists, and stays as it is"),
+    );
+  }
+  expect(await must("s3 key list --json")).toBe(keys);
+});
+
+test("--ignore-existing hides no other conflict", async () => {
+  await must("s3 bucket create plain");
+  const lines = [
+    "s3 bucket create plain --lock",
+    "s3 bucket create plain --audit",
+    "s3 user create web-app",
+  ];
+  for (const line of lines)
+    expect([line, (await cairn(`${line} --ignore-existing`)).status]).toEqual([line, 5]);
+});
+
+test("one person gets one key for each bucket, and a revoked key's name is free", async () => {
+  await must("s3 bucket share ledger --name bob");
+  const { accessKey } = JSON.parse(await must("s3 bucket share plain --name bob --json"));
+  expect((await cairn("s3 bucket share plain --name bob")).stderr).toContain(
+    `${accessKey} has the name bob`,
+  );
+  await must(`s3 key delete ${accessKey} --yes`);
+  await must("s3 bucket share plain --name bob");
+});
+
+test("a bucket with versions goes by one line, and a refusal uncovers no old version", async () => {
+  const [sdk, Bucket] = [sdkAt(live, 0), "drill"];
+  await must("s3 bucket create drill --lock");
+  const held = await sdk.putObject({
+    Bucket,
+    Key: "a",
+    Body: "old",
+    ObjectLockLegalHoldStatus: "ON",
+  });
+  for (const Key of ["a", "b", "b", "c"]) await sdk.putObject({ Bucket, Key, Body: "new" });
+  await sdk.deleteObject({ Bucket, Key: "a" });
+  const visible = async () => (await sdk.listObjectsV2({ Bucket })).Contents?.map(({ Key }) => Key);
+  const forced = await cairn("s3 bucket delete drill --force");
+  expect([forced.status, await visible()]).toEqual([5, ["b", "c"]]);
+  expect(forced.stderr).toContain("--versions");
+  expect((await cairn("s3 bucket delete drill --versions")).status).toBe(2);
+  const locked = await cairn("s3 bucket delete drill --versions --yes");
+  expect([locked.stderr, await visible()]).toEqual([
+    expect.stringContaining("keeps 1 version"),
+    ["b", "c"],
+  ]);
+  await sdk.putObjectLegalHold({
+    Bucket,
+    Key: "a",
+    VersionId: held.VersionId,
+    LegalHold: { Status: "OFF" },
+  });
+  await must("s3 bucket delete drill --versions --yes");
+  expect(await must("s3 bucket list")).not.toContain("drill");
+});
+
+test("a trial's status tells its held log from a real problem", async () => {
+  await using folder = await emptyFolder();
+  const script = `cairn up --data old --nodes 1 --run 'echo one | cairn log add - --wait signed
+      cairn backup create --init b' > /dev/null
+    cairn backup restore b --dir new --nodes 3 > /dev/null
+    cairn up --data new --run 'becomes() { until cairn status --quiet; [ $? = $1 ]; do sleep 0.2; done; echo $1; }
+      becomes 9; kill -STOP $(cat new/c/lock.node); becomes 8; kill -CONT $(cat new/c/lock.node)'`;
+  const env = { CAIRN_BACKUP_PASSPHRASE: "words" };
+  const { stdout, stderr } = await shell(script, { folder: folder.path, env });
+  expect(stdout, stderr).toBe("9\n8\n");
+});
