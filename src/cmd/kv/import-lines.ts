@@ -26,12 +26,15 @@ type Row = { readonly key: string; readonly value: string; readonly where: strin
 const lengthOf = ({ key, value }: Row): number => key.length + value.length;
 const putOf = ({ key, value }: Row): object => ({ request_put: { key, value } });
 
-/** Imports a file, or stdin for `-`. Returns the number of its rows. A later row for a key replaces an earlier one. */
+/**
+ * Imports a file, or stdin for `-`. Counts the rows that it wrote, and those with a lease, which it leaves
+ * out. A later row for a key replaces an earlier one.
+ */
 export async function importLines(
   cluster: ClientCluster,
   file: string,
   timeoutMs: number,
-): Promise<number> {
+): Promise<{ readonly imported: number; readonly leased: number }> {
   await using input = await openRereadable(file);
   const hasher = new Bun.CryptoHasher("sha256");
   async function* hashed(): AsyncGenerator<Uint8Array> {
@@ -41,15 +44,16 @@ export async function importLines(
     }
   }
   let count = 0;
+  let leased = 0;
   let largest: Row | null = null;
-  for await (const row of rowsIn(hashed(), input.name)) {
+  for await (const row of rowsIn(hashed(), input.name, () => leased++)) {
     count++;
     if (largest === null || lengthOf(row) > lengthOf(largest)) largest = row;
   }
   if (largest !== null) await mustFit(cluster, largest, timeoutMs);
   const batches = batchesOf(rowsIn(input.read(), input.name));
   await writeRows(cluster, batches, { id: restoreIdOf(hasher), count }, timeoutMs);
-  return count;
+  return { imported: count, leased };
 }
 
 /** Asks the cluster whether it takes a request with this row, in a branch of a transaction that never runs. */
@@ -98,7 +102,11 @@ function fieldOf(row: JsonFields, name: "key" | "value", where: string): string 
   return bytes.toBase64();
 }
 
-async function* rowsIn(pieces: AsyncIterable<Uint8Array>, name: string): AsyncGenerator<Row> {
+async function* rowsIn(
+  pieces: AsyncIterable<Uint8Array>,
+  name: string,
+  onLeased?: () => void,
+): AsyncGenerator<Row> {
   let number = 0;
   const tooLong = (): EngineError =>
     new EngineError(
@@ -116,7 +124,9 @@ async function* rowsIn(pieces: AsyncIterable<Uint8Array>, name: string): AsyncGe
         "USAGE",
         `${where}: expected one JSON object on each line, and nothing else`,
       );
-    yield { key: fieldOf(row, "key", where), value: fieldOf(row, "value", where), where };
+    const [key, value] = [fieldOf(row, "key", where), fieldOf(row, "value", where)];
+    if (String(row["lease"] ?? 0) === "0") yield { key, value, where };
+    else onLeased?.();
   }
 }
 

@@ -174,6 +174,8 @@ export const kvTxn = command({
   },
 });
 
+const leasedText = (count: number): string => `keys left out because they have a lease: ${count}`;
+
 export const kvExport = command({
   name: "kv export",
   summary: "Print keys and values as JSON lines, all as of one moment",
@@ -199,7 +201,7 @@ export const kvExport = command({
       leased += rows.length - lasting.length;
       await print(lasting.map(({ key, value }) => ({ key: bytesIn(key), value: bytesIn(value) })));
     }
-    if (leased > 0) ctx.logLine(`keys left out because they have a lease: ${leased}`);
+    if (leased > 0) ctx.logLine(leasedText(leased));
   },
 });
 
@@ -217,7 +219,7 @@ async function abandonImports(
 export const kvImport = command({
   name: "kv import",
   summary: "Write the keys that `kv export` or `kv list --json` printed, or copy a running etcd",
-  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.`,
+  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. A line with a lease is left out, since its key would never expire. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.`,
   args: [
     {
       name: "file",
@@ -276,7 +278,9 @@ export const kvImport = command({
     const { file: typed = "-" } = ctx.args;
     // Consul writes `@FILE`.
     const file = typed.startsWith("@") && !existsSync(typed) ? typed.slice(1) : typed;
-    const imported = await importLines(await resolveCluster(ctx.cluster), file, ctx.timeoutMs);
+    const cluster = await resolveCluster(ctx.cluster);
+    const { imported, leased } = await importLines(cluster, file, ctx.timeoutMs);
+    if (leased > 0) ctx.logLine(leasedText(leased));
     await ctx.answer({ imported }, String(imported));
   },
 });

@@ -10,11 +10,13 @@ export type KvLine = {
   readonly version: number;
   /** The value, or null if the key was deleted. */
   readonly value: Uint8Array | null;
+  /** The ID of the key's lease, in a list. It is 0 or absent for a key without one. */
+  readonly lease?: bigint | undefined;
 };
 
-export function kvLine({ key, version, value }: KvLine): string {
+export function kvLine({ key, version, value, lease }: KvLine): string {
   const what = value === null ? '"deleted":true' : fieldOf("value", value);
-  return `{${fieldOf("key", key)},"version":${version},${what}}\n`;
+  return `{${fieldOf("key", key)},"version":${version},${what}${lease ? `,"lease":"${lease}"` : ""}}\n`;
 }
 
 export const keyLine = ({ key, version }: KvLine): string =>

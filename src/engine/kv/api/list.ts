@@ -15,7 +15,7 @@ import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { splitIntoParts, type WorkBudget } from "../range.ts";
 import { FORMAT_KEY, kvStateIfAny, rowKeys } from "../schema.ts";
-import { inlineValueView, isBulkDeleted } from "../stored.ts";
+import { currentKeyState, inlineValueView, isBulkDeleted } from "../stored.ts";
 import { jsonLine, keyLine, textOrBase64 } from "./line.ts";
 import { encodeKvLines } from "./page-lines.ts";
 
@@ -36,8 +36,14 @@ const countLine = (count: number, last: Uint8Array | undefined): Uint8Array =>
 
 type Page = ReturnType<typeof scan>;
 
-const rowsOf = (request: KvListRequest, view: View, version: number, bytesMax?: number): Page =>
-  scan(request, inlineValueView(view, request.only !== undefined), version, bytesMax);
+/** Reads a page. A row with a value also has its lease, so that an import does not make the key permanent. */
+function rowsOf(request: KvListRequest, view: View, version: number, bytesMax?: number): Page {
+  const page = scan(request, inlineValueView(view, request.only !== undefined), version, bytesMax);
+  const state = request.only === undefined ? kvStateIfAny(view) : null;
+  if (state === null || state.leaseCount === 0) return page;
+  const leaseOf = (key: Uint8Array) => currentKeyState({ view, state }, key)?.lease;
+  return { ...page, rows: page.rows.map((row) => ({ ...row, lease: leaseOf(row.key) })) };
+}
 
 function linesOf({ only }: KvListRequest, rows: Page["rows"]): Uint8Array {
   if (only === "count") return countLine(rows.length, rows.at(-1)?.key);

@@ -40,8 +40,9 @@ export function encodeKvLines(rows: readonly Row[]): Uint8Array {
   return joinBytes([...parts, to.subarray(0, at), utf8(others)]);
 }
 
-/** Writes a row's JSON line at `start`. Returns its end offset, or -1 if the row is not printable ASCII. */
-function putLine(to: Uint8Array, start: number, { key, version, value }: Row): number {
+/** Writes a row's JSON line at `start`. Returns its end offset, or -1 if the row has a lease or is not printable ASCII. */
+function putLine(to: Uint8Array, start: number, { key, version, value, lease }: Row): number {
+  if (lease) return -1;
   let at = putEscaped(to, put(to, start, KEY), key);
   if (at < 0) return -1;
   at = put(to, at, VERSION);
