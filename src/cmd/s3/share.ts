@@ -3,17 +3,20 @@
  * clients reach that bucket. The script needs no token, and no file but itself.
  */
 
+import { randomBytes } from "node:crypto";
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { S3Client } from "../../engine/client/s3.ts";
 import { isLoopback } from "../../engine/os/endpoint.ts";
+import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/api/auth/keys.ts";
 import {
   type ClientSettings,
   exportLines,
   settingsScript,
 } from "../../engine/s3/api/client-settings.ts";
+import { sharedKeyIdOf } from "../../engine/s3/metadata/shared-keys.ts";
 import { command } from "../cli/spec.ts";
 import { nodeOption, parseHttpUrl, S3_ERRORS, splitObjectPath } from "./address.ts";
 import { fetchLastingKeys, secondKeyError } from "./identity-options.ts";
@@ -39,7 +42,7 @@ export const bucketShare = command({
   printsSecret: true,
   summary: "Give someone a key for one bucket, with the endpoint and the authority",
   details:
-    "It prints a file for the shell, with which aws, boto3, mc, rclone, restic and cairn itself work without a token. The key may read, write, list and delete objects, but not configure or delete the bucket. Each run makes a new key, which `cairn s3 key delete KEY` revokes.",
+    "It prints a file for the shell, with which aws, boto3, mc, rclone, restic and cairn itself work without a token. The key may read, write, list and delete objects, but not configure or delete the bucket. It ends when the bucket is deleted. Each run makes a new key, which `cairn s3 key delete KEY` revokes.",
   args: [{ name: "bucket", description: "the bucket's name" }],
   options: [
     { name: "name", type: "string", value: "TEXT", description: "who gets the key" },
@@ -76,11 +79,13 @@ export const bucketShare = command({
       (each) => each.name === name && each.grants.join() === grants.join(),
     );
     if (namesake !== undefined) throw secondKeyError(namesake);
+    const made = makeCredentials(new Uint8Array(randomBytes(KEY_RANDOM_BYTES)));
+    const credentials = { ...made, accessKey: sharedKeyIdOf(made.accessKey) };
     const { accessKey, secretKey } = await requestCluster(
       cluster,
       "POST /s3/add-key",
       ctx.timeoutMs,
-      { body: { grants, name } },
+      { body: { ...credentials, grants, name } },
     );
     const share = { bucket, region: gateway.region, accessKey, secretKey, authority };
     await ctx.answer({ ...share, endpoint: url, grants }, scriptOf(bucket, { ...share, url }));

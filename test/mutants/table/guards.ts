@@ -8,6 +8,11 @@ export const guardMutants: readonly Mutant[] = [
     edits: [["isMissing && item.ifMatch !== null", "false"]],
   },
   {
+    name: "s3.shared-key-outlives-bucket",
+    test: ["s3/access/shared-keys", "ends with its bucket"],
+    edits: [["endSharesOf(rows, command.bucket);", ""]],
+  },
+  {
     name: "log.own-checkpoint-resumes",
     test: ["backup/held-checkpoint", "with the mark is refused"],
     edits: [["decodeText(note).includes(HELD_LOG_MARK.trim())", "false"]],

@@ -54,6 +54,7 @@ import {
   usageRow,
 } from "./schema.ts";
 import { resealRows, setSecret } from "./sealed.ts";
+import { endSharesOf } from "./shared-keys.ts";
 import { abortUpload, beginUpload, completeUpload, putPart, sweepUpload } from "./uploads.ts";
 import { advanceUsageCount, usageOf } from "./usage.ts";
 
@@ -293,6 +294,7 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
       if (!isEmpty(rows, bucket)) throw new LeaderRefusal("BucketNotEmpty");
       trail.enter("deleted");
       rows.delete(rowKeys.bucket(command.bucket));
+      endSharesOf(rows, command.bucket);
       rows.delete(rowKeys.usage(bucket.id));
       for (const name of SETTING_NAMES) rows.delete(rowKeys.setting(bucket.id, name));
       return {};
