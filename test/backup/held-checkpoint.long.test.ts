@@ -1,6 +1,7 @@
 /** What a restored log says about itself cannot end its hold. */
 import { expect, test } from "bun:test";
-import { HELD_LOG_MARK, readNoteFile } from "../../src/engine/client/log/note-file.ts";
+import { readNoteFile } from "../../src/engine/client/log/note-file.ts";
+import { HELD_LOG_MARK } from "../../src/engine/log/format/held-mark.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 
 test("a restored log's own checkpoint is no proof, and that from before the loss is", async () => {
@@ -9,14 +10,19 @@ test("a restored log's own checkpoint is no proof, and that from before the loss
       cairn backup create --init b; cairn log checkpoint > before' > /dev/null
     cairn backup restore b --dir new --nodes 1 > /dev/null
     cairn up --data new --run 'cairn log checkpoint > own
-      for file in own before; do cairn log resume --checkpoint $file > /dev/null && echo $file; done
-      cairn log checkpoint | cmp - before'
+      curl -s $LOG_URL/checkpoint > fetched
+      { cairn log verify --old fetched; cairn log publish dir:copy; cairn backup create --init held; } > /dev/null
+      for file in own fetched before; do cairn log resume --checkpoint $file > /dev/null && echo $file; done
+      cairn log checkpoint | cmp - before; cmp copy/checkpoint before'
+    cairn backup restore held --dir later --nodes 1 --checkpoint before > /dev/null
+    cairn up --data later --run 'cairn log checkpoint | cmp - before'
     cairn backup restore b --dir again --nodes 1 --checkpoint own`;
   const env = { CAIRN_BACKUP_PASSPHRASE: "words" };
   const { stdout, stderr } = await shell(script, { folder: folder.path, env });
   expect(stdout, stderr).toBe("before\n");
-  expect(stderr.match(/LOG_HELD.: own comes from a restored/g)).toHaveLength(2);
-}, 90_000);
+  expect(stderr.match(/LOG_HELD.: (own|fetched) comes from a restored/g)).toHaveLength(3);
+  expect(stderr.match(/^(error|cmp)/gm), stderr).toHaveLength(3);
+}, 180_000);
 
 test("a file with the mark is refused, and one without it may be as long as any note", async () => {
   await using folder = await emptyFolder();

@@ -3,27 +3,11 @@
  */
 
 import { toHex } from "../../engine/base/bytes.ts";
-import { callAdminPort } from "../../engine/calls/admin-client.ts";
-import { type ClientCluster, LOCATE_MS } from "../../engine/client/cluster.ts";
 import { knownCosigners, openLogAccess } from "../../engine/client/log/client.ts";
 import { cosignedBy, freshestLogSource, readHead } from "../../engine/client/log/head.ts";
-import { HELD_LOG_MARK } from "../../engine/client/log/note-file.ts";
 import { noteText } from "../../engine/log/format/note.ts";
 import { command } from "../cli/spec.ts";
 import { logOption, nodeOption } from "./options.ts";
-
-/**
- * Whether the log is held. The node that has served the checkpoint is asked if it is known, since another
- * may hang. A reader without a token is not told.
- */
-function isLogHeld({ nodes }: ClientCluster, address: string): Promise<boolean> {
-  const server = nodes.find(({ log }) => log === address);
-  const asked = server === undefined ? nodes : [server];
-  return Promise.any(asked.map((node) => callAdminPort(node, "GET /status", LOCATE_MS))).then(
-    ({ log }) => log?.isHeld === true,
-    () => false,
-  );
-}
 
 export const logCheckpoint = command({
   name: "log checkpoint",
@@ -52,13 +36,10 @@ export const logCheckpoint = command({
   examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
   async run(ctx) {
     const access = await openLogAccess(ctx);
-    let address = "";
-    const source = freshestLogSource(access, undefined, (chosen) => {
-      address = chosen;
-    });
+    const source = freshestLogSource(access);
     const { checkpoint, note } = await readHead(source, access.vkey, ctx.options.size);
     const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
-    const text = noteText(note) + ((await isLogHeld(access.cluster, address)) ? HELD_LOG_MARK : "");
+    const text = noteText(note);
     await ctx.answer(
       {
         origin: checkpoint.origin,

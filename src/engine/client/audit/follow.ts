@@ -2,10 +2,12 @@
  * Feeds an `AuditChain` with a live bucket's records and with the log, for an audit or a history.
  * Clients may write meanwhile, so records are always read after the checkpoint that they must explain.
  */
+
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { BUNDLE_WIDTH } from "../../log/format/entry.ts";
+import { withoutHeldMark } from "../../log/format/held-mark.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText } from "../../log/format/note.ts";
 import type { LogSource } from "../../log/format/verify.ts";
@@ -65,7 +67,7 @@ async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<Trusted
     const bytes = await sourceOf(trusted).read("checkpoint");
     if (bytes === null)
       throw new EngineError("NOT_FOUND", "the log has no checkpoint; a node's URL ends in /log");
-    const head = evidenceIn(noteText(bytes), trusted.trust);
+    const head = evidenceIn(noteText(withoutHeldMark(bytes)), trusted.trust);
     const spentMs = clock.nowMs() - startMs;
     const isStale = head.doubt?.code === "LOG_HEAD_STALE";
     if ((head.size >= sizeMin && !isStale) || spentMs >= waitMs) return head;

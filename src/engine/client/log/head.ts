@@ -26,13 +26,9 @@ const LATER_MS = 500;
 
 /**
  * Reads a log's files from a cluster, taking the newest checkpoint of any frontend and then preferring
- * that frontend. `onChosen` gets its address.
+ * that frontend.
  */
-export function freshestLogSource(
-  access: LogAccess,
-  signal?: AbortSignal,
-  onChosen?: (address: string) => void,
-): LogSource {
+export function freshestLogSource(access: LogAccess, signal?: AbortSignal): LogSource {
   const { addresses } = access;
   let files = failoverLogSource(access, signal);
   return {
@@ -40,7 +36,6 @@ export function freshestLogSource(
       if (path !== "checkpoint") return files.read(path);
       const newest = await newestHead(access, signal);
       if (newest === null) return null;
-      onChosen?.(newest.address);
       files = failoverLogSource(
         { ...access, addresses: withAddressFirst(newest.address, addresses) },
         signal,

@@ -3,18 +3,12 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { decodeText } from "../../base/text.ts";
-import { KEY_ID_BYTES, NOTE_BYTES_MAX, signatureLine } from "../../log/format/note.ts";
+import { HELD_LOG_MARK } from "../../log/format/held-mark.ts";
+import { NOTE_BYTES_MAX } from "../../log/format/note.ts";
 import { readBytes } from "../../os/read-whole.ts";
 import { fileError } from "../../os/write-file.ts";
 
 const CHECKPOINT_LIMIT = { of: "a checkpoint", bytesMax: NOTE_BYTES_MAX };
-
-/** The line that `log checkpoint` adds while the log is held. Verifiers skip it, as the signature of an unknown key. */
-export const HELD_LOG_MARK = signatureLine({
-  name: "cairn-held-log",
-  keyId: new Uint8Array(KEY_ID_BYTES),
-  signature: new Uint8Array(1),
-});
 
 /** Reads the checkpoint that is to prove a restored log complete. Throws LOG_HELD if it is that log's own. */
 export async function readNoteFile(path: string): Promise<Uint8Array> {

@@ -10,6 +10,7 @@ import { EngineError, withSubject } from "../../base/errors.ts";
 import { forEachConcurrent } from "../../base/in-order.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { claimedTime } from "../../log/format/cosignature.ts";
+import { withoutHeldMark } from "../../log/format/held-mark.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText, parseNote, type Vkey } from "../../log/format/note.ts";
 import { joinReceiptKeyLists, RECEIPT_KEYS_FILE } from "../../log/format/receipt-keys.ts";
@@ -96,7 +97,8 @@ async function copyOnce(
   // The target is read first, so that what another publisher wrote is not newer than the source's head.
   const stored = await target.read("checkpoint");
   const old = stored === null ? null : publishedHead(target, stored, vkey);
-  const { checkpoint, note } = await readHead(source, vkey);
+  const { checkpoint, note: served } = await readHead(source, vkey);
+  const note = withoutHeldMark(served);
   const tiles = await ProvenTiles.open(source, checkpoint);
   if (old !== null) await mustExtend(target, tiles, old);
   let files = 0;

@@ -4,7 +4,8 @@
  * that this frontend has published is served. Each tile has exactly one path, so a cache never holds it
  * twice. Entries are checked against their stored leaf hashes before they are sent.
  */
-import { fromHex, fromUtf8, tryFromUtf8 } from "../../base/bytes.ts";
+
+import { concatBytes, fromHex, fromUtf8, tryFromUtf8, utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
@@ -21,6 +22,7 @@ import {
 } from "../../http/types.ts";
 import { cosignerName } from "../format/cosignature.ts";
 import { BUNDLE_WIDTH } from "../format/entry.ts";
+import { HELD_LOG_MARK } from "../format/held-mark.ts";
 import { leafHashesInSteps } from "../format/merkle.ts";
 import { NOTE_BYTES_MAX, vkeyOf } from "../format/note.ts";
 import { encodeProof } from "../format/proof-file.ts";
@@ -69,8 +71,11 @@ export function handleLogRead(
       "LOG_UNINITIALISED",
       `${config.self} has published no head of ${config.origin}`,
     );
-  if (path === "checkpoint")
-    return { status: 200, headers: { "content-type": TEXT, ...FRESH }, body: published.note };
+  if (path === "checkpoint") {
+    const { note } = published;
+    const body = mergeRows.isHeld(snap) ? concatBytes(note, utf8(HELD_LOG_MARK)) : note;
+    return { status: 200, headers: { "content-type": TEXT, ...FRESH }, body };
+  }
   if (path === "proof")
     return proofAnswer(splitTarget(request.target).query, snap, config, published);
   const tile = parseTilePath(path);
