@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { MANUAL_ROOT, ROOT, readPages, type Step, stepsIn } from "../../scripts/docs/pages.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { keepFitting, withoutSlowParts } from "../cli/transcript.ts";
-import { masked } from "./masks.ts";
+import { masked, withoutProgress } from "./masks.ts";
 
 const UP = /cairn up --data cluster( --no-merge)?/;
 const TOOLS = ["curl", "qemu-io"];
@@ -21,8 +21,6 @@ const SEPARATOR = "\x1e";
 const STOP_JOBS = "trap 'kill $(jobs -p) 2> /dev/null; wait' EXIT";
 /** `up --run` sets the variables that the pages use. One that shows `cairn env` must do without. */
 const UNSET = "unset ADMIN_URL LOG_URL LOG_VKEY NBD_URI S3_ENDPOINT ETCDCTL_ENDPOINTS";
-/** A backup command prints such lines only if it takes long. */
-const PROGRESS = /^[\w -]+: [\d.]+ (B|[KMG]iB)( of [\d.]+ (B|[KMG]iB))?\n/gm;
 
 /** A printed line that differs from the page's only in what varies is returned as the page has it. */
 function asShown({ command, output }: Step, printed: readonly string[]): string[] {
@@ -46,9 +44,7 @@ async function play(steps: readonly Step[], up: string | undefined): Promise<Ste
   return steps.map((step, index) => {
     const { command } = step;
     const text = withoutSlowParts(parts[2 * index] ?? "");
-    const printed = (
-      command.includes("cairn backup") ? text.replace(PROGRESS, "") : text
-    ).trimEnd();
+    const printed = withoutProgress(command, text).trimEnd();
     return {
       command,
       output: asShown(step, printed === "" ? [] : printed.split("\n")),

@@ -1,7 +1,7 @@
 /** The manual shows real output, and the masks that let a test compare it hide no mistake in its words. */
 import { expect, test } from "bun:test";
 import { readPages, stepsIn } from "../../scripts/docs/pages.ts";
-import { masked } from "./masks.ts";
+import { masked, withoutProgress } from "./masks.ts";
 
 const shown = readPages()
   .flatMap(({ text }) => stepsIn(text))
@@ -41,4 +41,19 @@ test.each([
   ["cairn rehearse", "2 runs, and no pause", "2 runs; the longest pause is 0.1 s, of kv"],
 ])("%s: `%s` may also be `%s`", (command, one, other) => {
   expect(masked(command, one)).toBe(masked(command, other));
+});
+
+test("no line of an example is taken for progress", () => {
+  expect(shown.filter(({ command, line }) => withoutProgress(command, line) !== line)).toEqual([]);
+});
+
+test.each([
+  ["cairn s3 audit ledger", "ledger: scanned 3 of 3 entries of the log"],
+  ["cairn s3 audit ledger", "ledger: read 2 of 3 records"],
+  ["cairn s3 proof ledger/march", "waiting for a newer checkpoint than that of 2 entries"],
+  ["cairn s3 put - docs/x", "97.7 KiB, 30 KiB/s"],
+  ["cairn backup create b", "keys and metadata: 2 KiB of 3.5 KiB"],
+  ["cairn debug store diff a c", "12 rows compared"],
+])("%s may also print `%s`", (command, line) => {
+  expect(withoutProgress(command, `${line}\nthe result\n`)).toBe("the result\n");
 });

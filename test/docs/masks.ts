@@ -63,3 +63,36 @@ export function masked(command: string, line: string): string {
     line,
   );
 }
+
+const SIZE = String.raw`[\d.]+ (B|[KMG]iB)`;
+
+/** The lines that a command prints only if it takes some seconds, as on a busy machine. */
+const PROGRESS: readonly (readonly [command: RegExp, line: RegExp])[] = [
+  [ANY, /^(trying again|waiting): /],
+  [/cairn backup/, new RegExp(String.raw`^[\w -]+: ${SIZE}( of ${SIZE})?$`)],
+  [
+    /cairn s3 (audit|history|proof|verify)/,
+    /^waiting for a newer checkpoint than that of \d+ entries$/,
+  ],
+  [
+    /cairn s3 (audit|history|proof|verify)/,
+    /^\S+: ((scanned|read|hashed) \d+ of \d+ (entries of the log|records|versions)|listed \d+ [a-z ]+)$/,
+  ],
+  [
+    /cairn s3 (put|get)/,
+    new RegExp(String.raw`^${SIZE}( of ${SIZE} \(\d+ %\))?, ${SIZE}/s(, \d+ of \d+ files)?$`),
+  ],
+  [/cairn s3 (du|bucket quota)/, new RegExp(String.raw`^\S+: ${SIZE} (counted )?so far$`)],
+  [/cairn s3 gc/, /^[abc]: /],
+  [/cairn log publish/, /^\S+: \d+ tiles? written$/],
+  [/cairn log verify/, /^\S+: \d+ of \d+ entries$/],
+  [/store diff/, /^(\d+ rows compared|rows read: \d+ of \S+, \d+ of \S+)$/],
+];
+
+export function withoutProgress(command: string, text: string): string {
+  const forms = PROGRESS.filter(([commands]) => commands.test(command));
+  return text
+    .split("\n")
+    .filter((line) => !forms.some(([, form]) => form.test(line)))
+    .join("\n");
+}
