@@ -18,10 +18,16 @@ test("a row has the medians, and the ratios within each round", () => {
   );
 });
 
-test("a shorter time has a ratio above 1, and the README has both times", () => {
+test("a shorter time has a ratio above 1", () => {
   const wait = { ...PUTS, unit: " ms", ours: [50], theirs: [100] } as const;
   expect(fullTable([wait])).toEndWith("| 50 ms | etcd 3 | 100 ms | 2.0 (2.0 to 2.0) |");
-  expect(shortTable([wait])).toEndWith("| 50 ms | 100 ms in etcd 3 |");
+});
+
+test("the README has only the headline loads", () => {
+  const rows = [PUTS, { ...PUTS, work: "S3, GET of 4 KiB" }];
+  expect(shortTable(rows).split("\n").slice(2)).toEqual([
+    "| S3, GET of 4 KiB | 4,320/s | 0.50 × etcd 3 (0.25 to 2.0) |",
+  ]);
 });
 
 test("the table of disk space has a column for each product", () => {

@@ -1,6 +1,7 @@
 /** Writes the result of the experiment `compare`: a table in docs/performance.md, a chart, and the README's rows. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { version } from "../../package.json";
 import { median } from "../../src/cmd/bench/statistics.ts";
 import type { DiskUse } from "./disk-use.ts";
 
@@ -21,9 +22,14 @@ export type Report = {
 
 const BEGIN = "<!-- figures -->";
 const END = "<!-- end of figures -->";
-/** The README leaves these out, and keeps a fast and a slow load of each service at most. */
-const MINOR =
-  /1 client|GET of 1 MiB|^S3, PUT of 1 MiB|reads from|random writes|sequential reads|PUT of 4|GET of (64|16)/;
+/** The README's loads: one of each service, and of S3 a fast and a slow one. */
+const HEADLINES = [
+  "Log entries, from submitted to published",
+  "etcd API, puts from 64 clients",
+  "Volume, 4 KiB writes, each flushed",
+  "S3, GET of 4 KiB",
+  "S3, PUT of 64 MiB",
+];
 
 /** A ratio above 1 means that Cairn is faster, also for times. */
 const ratiosOf = ({ unit, ours, theirs }: Comparison): number[] =>
@@ -55,13 +61,11 @@ export const shortTable = (rows: readonly Comparison[]): string =>
   tableOf([
     ["Work", "Cairn", "Compared with another product (range)"],
     ...rows
-      .filter(({ work }) => !MINOR.test(work))
+      .filter(({ work }) => HEADLINES.includes(work))
       .map((row) => [
         row.work,
         rateText(row.ours, row.unit),
-        row.unit === " ms"
-          ? `${rateText(row.theirs, row.unit)} in ${row.product}`
-          : `${ratioText(ratioOf(row))} × ${row.product} (${rangeText(row)})`,
+        `${ratioText(ratioOf(row))} × ${row.product} (${rangeText(row)})`,
       ]),
   ]);
 
@@ -127,9 +131,10 @@ export function withFigures(page: string, figures: string): string {
 /** Returns the files that it wrote. */
 export function writeReport(root: string, { rows, disks }: Report, machine: string): string[] {
   const rounds = rows[0]?.ours.length;
+  const release = `Cairn ${version} on Bun ${Bun.version}`;
   const pages = {
-    "README.md": shortTable(rows),
-    "docs/performance.md": `${fullTable(rows)}\n\nThese are medians of ${rounds} rounds in one run, on ${machine}.\n\n${diskTable(disks)}`,
+    "README.md": `${shortTable(rows)}\n\nThe release is ${release}.`,
+    "docs/performance.md": `${fullTable(rows)}\n\nThese are medians of ${rounds} rounds in one run, on ${machine}. The release in both tables is ${release}.\n\n${diskTable(disks)}`,
   };
   for (const [path, figures] of Object.entries(pages))
     writeFileSync(join(root, path), withFigures(readFileSync(join(root, path), "utf8"), figures));
