@@ -196,9 +196,9 @@ test("the manual's Deny of one person also takes the admin rights", async () => 
   const deny = JSON.parse(/\{ "Effect": "Deny"[^`]*/.exec(manual)[0]);
   const all = [statement("Allow", "s3:*"), { Effect: "Allow", Action: "admin:*" }];
   await bench.declare({ policies: { staff: policy(...all, deny) } });
-  for (const preferred_username of ["ada", "bob"]) {
-    const keys = await bench.keys(maker.token({ policy: "staff", preferred_username }));
+  for (const sub of ["248289761001", "bob"]) {
+    const keys = await bench.keys(maker.token({ policy: "staff", sub }));
     const allowed = await bench.allows(keys, "GET /docs/k", "GET /minio/admin/v3/groups");
-    expect(allowed).toEqual(Array(2).fill(preferred_username === "bob"));
+    expect(allowed).toEqual(Array(2).fill(sub === "bob"));
   }
 });
