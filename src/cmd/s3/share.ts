@@ -16,7 +16,7 @@ import {
   exportLines,
   settingsScript,
 } from "../../engine/s3/api/client-settings.ts";
-import { sharedKeyIdOf } from "../../engine/s3/metadata/shared-keys.ts";
+import { sharedKeyIdOf } from "../../engine/s3/metadata/bucket-shares.ts";
 import { command } from "../cli/spec.ts";
 import { nodeOption, parseHttpUrl, S3_ERRORS, splitObjectPath } from "./address.ts";
 import { fetchLastingKeys, secondKeyError } from "./identity-options.ts";

@@ -9,7 +9,7 @@ export const guardMutants: readonly Mutant[] = [
   },
   {
     name: "s3.shared-key-outlives-bucket",
-    test: ["s3/access/shared-keys", "ends with its bucket"],
+    test: ["s3/access/bucket-shares", "ends with its bucket"],
     edits: [["endSharesOf(rows, command.bucket);", ""]],
   },
   {

@@ -18,6 +18,7 @@ import {
   subscribe,
   trimFeeds,
 } from "../feed/write.ts";
+import { endSharesOf } from "./bucket-shares.ts";
 import { isCommittable, MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, S3Command } from "./commands.ts";
 import { dateOf, decodeDated } from "./dated.ts";
@@ -54,7 +55,6 @@ import {
   usageRow,
 } from "./schema.ts";
 import { resealRows, setSecret } from "./sealed.ts";
-import { endSharesOf } from "./shared-keys.ts";
 import { abortUpload, beginUpload, completeUpload, putPart, sweepUpload } from "./uploads.ts";
 import { advanceUsageCount, usageOf } from "./usage.ts";
 

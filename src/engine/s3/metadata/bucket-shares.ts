@@ -3,7 +3,6 @@
  * may come later, or come back from a backup. The ID tells the two kinds apart, so both have one format.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
-import { parseGrant } from "../api/auth/keys.ts";
 import { NO_VALUE, type S3Rows } from "./rows.ts";
 import { keyRow, prefixes, rowKeys } from "./schema.ts";
 
@@ -20,7 +19,7 @@ export function endSharesOf(rows: S3Rows, bucket: string): void {
     const row = keyRow.decode(value);
     if (row.isRevoked || row.identity !== null) continue;
     if (!SHARED_ID.test(fromUtf8(key.subarray(prefixes.accessKey.length)))) continue;
-    const grants = row.grants.filter((text) => parseGrant(text).bucket !== bucket);
+    const grants = row.grants.filter((text) => text.split(/[/:]/)[0] !== bucket);
     if (grants.length === row.grants.length) continue;
     const change =
       grants.length > 0 ? { grants } : { sealed: NO_VALUE, isRevoked: true, limits: null };
