@@ -18,7 +18,6 @@ import { type Checkpoint, signCheckpoint } from "../log/format/checkpoint.ts";
 import { BUNDLE_WIDTH, joinBundles } from "../log/format/entry.ts";
 import { rebuildStepOps } from "../log/format/hash-index.ts";
 import { eraseIndexOps } from "../log/format/hash-rebuild.ts";
-import { withoutHeldMark } from "../log/format/held-mark.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
 import { edgeRoot, leafHashes, type MerkleEdge } from "../log/format/merkle.ts";
 import { parseVkey, type Vkey, vkeyOf } from "../log/format/note.ts";
@@ -96,7 +95,7 @@ export async function saveLog(
   const receiptKeys = await readReceiptKeys(source, vkey);
   return {
     ...log,
-    checkpoint: fromUtf8(withoutHeldMark(note)),
+    checkpoint: fromUtf8(note),
     size: head.size,
     list,
     ...(receiptKeys && { receiptKeys }),

@@ -9,7 +9,6 @@ import { EngineError } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
 import { ProvenTiles } from "../client/log/proven-tiles.ts";
 import type { Checkpoint } from "../log/format/checkpoint.ts";
-import { withoutHeldMark } from "../log/format/held-mark.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
 import { noteText, type Vkey } from "../log/format/note.ts";
 import { TILE_WIDTH } from "../log/format/tile.ts";
@@ -45,7 +44,7 @@ export async function openPublishedLog(source: LogSource, vkey: Vkey): Promise<P
   const readHead = async (): Promise<Pick<PublishedLog, "head" | "note">> => {
     const bytes = await source.read("checkpoint");
     if (bytes === null) throw new EngineError("NOT_FOUND", "it has no file named checkpoint");
-    return { head: verifyCheckpoint(bytes, vkey), note: noteText(withoutHeldMark(bytes)) };
+    return { head: verifyCheckpoint(bytes, vkey), note: noteText(bytes) };
   };
   const { head: own, note } = await readHead().catch(blameCopy);
   const copyOf = (tiles: ProvenTiles, { head } = tiles): PublishedLog => ({
