@@ -3,7 +3,6 @@
  * (docs/design/backup.md). The copy is not trusted. The log's key must have signed its checkpoint,
  * and every file that is read is proven against that checkpoint.
  */
-
 import { equalBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
