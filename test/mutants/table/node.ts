@@ -42,6 +42,11 @@ const automatic: readonly Mutant[] = [
 /** Of the operator's commands. */
 const operated: readonly Mutant[] = [
   {
+    name: "node.removal-drops-promised-volume",
+    test: ["scenarios", "node/remove-accepts-only-its-plan.txt"],
+    edits: [["operations/members/remove", "unplanned !== null", "false"]],
+  },
+  {
     name: "node.drain.counts-itself",
     area: "node",
     edits: [["available.filter((each) => «each !== id»).length", "true"]],

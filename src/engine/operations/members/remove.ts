@@ -131,6 +131,13 @@ function* handOver(removal: RemovalPlan): Task {
   }
   const left = volumesOn(yield* fetchVolumes(others), id);
   if (!acceptsLoss) requireSpareMirrors(id, left);
+  // Whatever else --accept-loss was given for, it gives up no volume that the plan has promised to move.
+  const unmoved = left.filter(({ name }) => !removal.left.some((each) => each.name === name));
+  const unplanned = dataAtRiskText(id, null, unmoved);
+  if (unplanned !== null)
+    throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${unplanned}`, {
+      hint: `end what kept the mirror from moving, and run this again; to give up the volume instead, stop ${id} first`,
+    });
   refuse(dataAtRiskText(id, null, left));
   // Hand over the leadership first, or removing the leader would force an election.
   const node = all.cluster.nodes.find((each) => each.id === id);
