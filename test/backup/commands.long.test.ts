@@ -91,6 +91,12 @@ test("restic's lines work: a plain path, a passphrase file, its verbs and latest
     run("restore", ...repo, "1", "--backup", "2", "--dir", path("work")),
   ]);
   expect(refused.map(({ status }) => status)).toEqual([2, 2, 2, 2]);
+  // A job without --yes fails on its first night, although no backup is old enough to go.
+  const unconfirmed = await run("prune", ...repo, "--keep-last", "7");
+  expect([unconfirmed.status, unconfirmed.stdout + unconfirmed.stderr]).toEqual([
+    2,
+    expect.stringMatching(/removes 0 of the 2 backups.*NEEDS_ANSWER/s),
+  ]);
   expect(await answer("forget", ...repo, "--keep-within", "1y2m", "-n")).toMatchObject({
     kept: [1, 2],
   });

@@ -132,6 +132,7 @@ describe.skipIf(!canRun)(`as root, with ${TOOLS.join(", ")}`, () => {
     expect(await ok("cat ../systemctl.log")).toBe(`daemon-reload\nenable --now ${name}.timer\n`);
 
     await ok(schedule);
+    await ok(`${asked} --init`); // a provisioning script runs again
     expect((await run(`CAIRN_BACKUP_PASSPHRASE=wrong ${schedule}`)).stderr).toContain(
       "BACKUP_PASSPHRASE",
     );
@@ -140,6 +141,7 @@ describe.skipIf(!canRun)(`as root, with ${TOOLS.join(", ")}`, () => {
 
     await ok("rm -r '/run/my disk/backups'");
     expect([(await run(night)).status, (await run(schedule)).status]).toEqual([3, 3]);
+    expect((await run(`${asked} --init`)).stderr).toContain("has a timer, but no repository");
     await ok("cairn backup schedule '/run/my disk/backups' --delete");
     expect(await ok(`ls /etc/systemd/system /etc/cairn | grep ${name}`)).toBe(
       `${name}.passphrase\n`,

@@ -72,7 +72,7 @@ const spec = command({
   finishesUnread: true,
   summary: "Remove old backups, and the data that only they need",
   details:
-    "A backup stays if any --keep option keeps it, or if it has the last copy of a volume, a bucket or a cluster. Days are those of UTC.",
+    "A backup stays if any --keep option keeps it, or if it has the last copy of a volume, a bucket or a cluster. Days are those of UTC. A script needs --yes, even while no backup is old enough to go.",
   args: [repositoryArg],
   options,
   errors: [...TARGET_ERRORS, "BACKUP_FULL", "NEEDS_ANSWER"],
@@ -109,8 +109,9 @@ const spec = command({
     );
     for (const text of verdicts.flatMap(notesOn)) logLine(text);
     const share = `${removed.length} of the ${verdicts.length} backups in ${target.name}`;
-    const question = `This removes ${share}: ${removed.join(", ")}.`;
-    if (!dryRun && removed.length > 0 && !(await ctx.confirm(question))) return;
+    const numbers = removed.length === 0 ? "" : `: ${removed.join(", ")}`;
+    // It asks even if no backup goes, or a job without --yes would work until the first one is old enough.
+    if (!dryRun && !(await ctx.confirm(`This removes ${share}${numbers}.`))) return;
     const plan = await planPrune(repository, blobs, removed);
     const result = { removed, kept, lastCopies, dryRun, unneededBytes: plan.unneededBytes };
     if (dryRun)
