@@ -91,6 +91,18 @@ test.each([
   expect([error instanceof OldReleaseError, listed]).toEqual([isOlder, isOlder ? [] : null]);
 });
 
+test("if no node knows a snapshot schedule, the hint is to upgrade", async () => {
+  const error = JSON.stringify({ error: { code: "USAGE", message: "unknown field" } });
+  using old = new FakeNode("a", () => answer(error, { "x-cairn-unknown": "field" }));
+  const setting = new VolumeClient(clusterOf(old), TIMEOUT_MS).request("POST /volumes/:name/set", {
+    name: "v",
+    body: { snapshotSchedule: "1h:2" },
+  });
+  await expect(setting).rejects.toMatchObject({
+    ownHint: expect.stringMatching(/^upgrade .* `cairn node finalize`$/),
+  });
+});
+
 test("a node that hangs has its share of a short timeout, not all of it", async () => {
   using hung = new FakeNode("a", () => "");
   using gone = new FakeNode("b", () => "");

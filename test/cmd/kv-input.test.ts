@@ -18,6 +18,16 @@ function said(line: string): [number, string] {
   return [exitCode, stderr.toString().split("\n")[0] ?? ""];
 }
 
+test("an import knows a snapshot of etcd by its first page", () => {
+  const stdin = Buffer.alloc(4_096);
+  stdin.write("0400000000000000edda0ced0200000000100000", 8, "hex");
+  const ran = Bun.spawnSync([...COMPILED, "kv", "import", ...NOWHERE.split(" ")], { stdin });
+  expect([ran.exitCode, ran.stderr.toString()]).toEqual([
+    2,
+    expect.stringMatching(/stdin is a snapshot of etcd.*\nhint: .*--from-etcd URL/),
+  ]);
+});
+
 test("a closed or empty stdin is refused as a value; an empty value must be explicit", () => {
   for (const from of ["< /dev/null", "<&-"])
     expect(said(`cairn kv put k ${NOWHERE} ${from}`)).toEqual([

@@ -2,10 +2,11 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { Future } from "../../src/engine/host/task.ts";
-import { handOverVolumes, stepAside } from "../../src/engine/operations/drain.ts";
+import { drain, handOverVolumes, stepAside } from "../../src/engine/operations/drain.ts";
+import { attempt } from "../../src/engine/operations/tasks.ts";
 import type { VolumeNode } from "../../src/engine/volume/node.ts";
-import { s3StatusOf } from "../admin/made-up.ts";
-import { MadeUpCluster, NODES } from "./made-up-cluster.ts";
+import { s3StatusOf, volumeOf } from "../admin/made-up.ts";
+import { B, MadeUpCluster, NODES } from "./made-up-cluster.ts";
 
 const narrowTo = (id: string): object => ({ peers: [{ id, dropsLargePackets: true }] });
 const refusal = (code: EngineError["code"]): EngineError => new EngineError(code, `a ${code}`);
@@ -48,6 +49,22 @@ test.each<[string, (cluster: MadeUpCluster) => unknown]>([
   provoke(cluster);
   expect(cluster.drainB()).toContain(reason);
   expect(cluster.writes).toEqual([]);
+});
+
+test("the hint is to add a mirror if the node has a volume's only one, and otherwise to wait", () => {
+  function hintWith(volume: object): unknown {
+    const cluster = new MadeUpCluster();
+    cluster.answers["GET /volumes"] = { volumes: [volume] };
+    function* hintOfDrain() {
+      return ((yield* attempt(drain(cluster.deps, B))) as EngineError).hint;
+    }
+    return cluster.run(hintOfDrain());
+  }
+  const mirrors = volumeOf("v")["mirrors"].filter(({ node }) => node === "b");
+  expect(hintWith(volumeOf("v", { owner: "b", writeQuorum: 1, mirrors }))).toContain(
+    "waiting cannot help: add a mirror with `cairn volume mirror add v NODE`",
+  );
+  expect(hintWith(volumeOf("v", {}, { c: { state: "stale" } }))).toContain("raise --timeout");
 });
 
 test("a node that cannot tell whether it could start again is drained", () => {

@@ -102,6 +102,10 @@ function fieldOf(row: JsonFields, name: "key" | "value", where: string): string 
   return bytes.toBase64();
 }
 
+/** Whether a file begins as a bbolt database does, with its magic number behind the first page's header. */
+const isEtcdSnapshot = (start: Uint8Array): boolean =>
+  start.subarray(16, 20).toHex() === "edda0ced";
+
 async function* rowsIn(
   pieces: AsyncIterable<Uint8Array>,
   name: string,
@@ -116,6 +120,10 @@ async function* rowsIn(
   for await (const line of splitLines(pieces, LINE_BYTES_MAX, tooLong)) {
     const where = `${name}, line ${++number}`;
     if (line.every((byte) => byte <= 0x20)) continue;
+    if (number === 1 && isEtcdSnapshot(line))
+      throw new EngineError("USAGE", `${name} is a snapshot of etcd, which only etcd can read`, {
+        hint: "restore it with `etcdutl snapshot restore`, start an etcd on it, and run `cairn kv import --from-etcd URL`",
+      });
     if (!isUtf8(line))
       throw new EngineError("USAGE", `${where}: it is not UTF-8; convert the file`);
     const row = parseObject(line);

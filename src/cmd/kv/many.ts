@@ -262,6 +262,10 @@ export const kvImport = command({
     "BAD_OPTION",
     "SYNC_TRIMMED",
   ],
+  hints: {
+    KV_CONDITION:
+      "`cairn kv list` shows what the store has; move or delete those keys, or import into a new cluster",
+  },
   examples: ["cairn kv import users.jsonl"],
   async run(ctx) {
     const { "from-etcd": url, "etcd-cacert": ca, "etcd-cert": cert, "etcd-key": key } = ctx.options;

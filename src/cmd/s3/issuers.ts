@@ -205,6 +205,9 @@ const issuerRevoke = command({
       body,
       `ended any sessions with the subject, user name, email address or name ${quoteIfUnsafe(body.subject)}`,
     );
+    ctx.logLine(
+      'the cluster keeps no list of sessions, so a mistyped name is accepted too; the lines "signed in" of the nodes\' logs have the subjects',
+    );
   },
 });
 

@@ -271,6 +271,7 @@ export function replyError(node: AdminNode, mayHaveActed: boolean, reply: AdminR
   return headers.has(UNKNOWN_HEADER)
     ? new OldReleaseError(reported.code, `${node.id} runs an older release; upgrade it`, {
         cause: reported,
+        hint: "upgrade one node at a time, and then run `cairn node finalize`",
       })
     : reported;
 }

@@ -78,6 +78,16 @@ export function drainObstacles(health: Assessment, id: string): string[] {
   return reasons;
 }
 
+/** The advice for a quorum that needs this node even when all its members work, or null if there is none. */
+export function noSpareHint({ quorums }: Assessment, id: string): string | null {
+  const tight = quorums.find(
+    ({ name, members, needed }) =>
+      name !== LOG_PRIMARY && members.includes(id) && members.length <= needed,
+  );
+  if (tight === undefined) return null;
+  return `waiting cannot help: ${tight.grow}, or stop ${id} without a drain, and accept the outage`;
+}
+
 export const isReachedPeer = ({ nodes }: Assessment, id: string, other: string): boolean =>
   other !== id && nodes.some((node) => node.id === other && node.isReached);
 

@@ -18,6 +18,7 @@ import {
   gatewayObstacles,
   isReachedPeer,
   narrowLinkObstacles,
+  noSpareHint,
 } from "./drain-obstacles.ts";
 import { fetchAssessment, REPORT_TIMEOUT_MS, reportSourceOf } from "./gather.ts";
 import { countChunksOn, objectsText } from "./members/move-data.ts";
@@ -147,7 +148,9 @@ class SpareWait {
       if (deps.monotonicMs() >= this.untilMs || deps.terminal.isCancelled()) {
         const objects = yield* this.objectsNeedingNode(health);
         const named = objects === null ? "" : `; stopping it would make ${objects} unreadable`;
-        throw new EngineError("TIMEOUT", `${id} cannot be stopped yet: ${text}${named}`);
+        throw new EngineError("TIMEOUT", `${id} cannot be stopped yet: ${text}${named}`, {
+          hint: noSpareHint(health, id),
+        });
       }
       if (text !== this.noted) deps.terminal.logLine(escapeLine(`waiting: ${text}`));
       this.noted = text;

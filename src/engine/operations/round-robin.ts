@@ -105,7 +105,7 @@ export function* tryRoundRobin<Node extends AdminNode, T>(
       return { answer };
     } catch (error) {
       if (error instanceof OldReleaseError && ifOlder !== undefined)
-        return new OldReleaseError(ifOlder, error.message);
+        return new OldReleaseError(ifOlder, error.message, { hint: error.ownHint });
       if (error instanceof EngineError && tryNext.includes(error.code)) return error;
       throw error;
     }

@@ -228,6 +228,8 @@ test("another server of the etcd API is copied with its revisions and leases", a
   expect(Number(copy["header"].revision)).toBeGreaterThan(Number(source["header"].revision));
   expect(await to.call("timeToLive", { ID: 72 })).toMatchObject({ grantedTTL: "3600" });
   expect((await to.call("timeToLive", { ID: 71, keys: true }))["keys"]).toHaveLength(5);
+  const { stderr } = await target.run("kv", "import", "--from-etcd", live.node(0).etcd);
+  expect(stderr).toMatch(/needs an empty one\nhint: `cairn kv list` shows/);
   const codes = [
     live.node(0).etcd,
     "http://u:a,b@127.0.0.1:1",

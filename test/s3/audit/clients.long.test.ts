@@ -92,7 +92,10 @@ test("every kind of write is recorded, proved and audited, and the log reveals n
 
 test("a bucket's objects are adopted, also an upload that began before", async () => {
   const Bucket = "older";
+  const historyError = async () => (await live.run("s3", "history", Bucket)).stderr;
+  expect(await historyError()).toContain("hint: check the name");
   await s3.createBucket({ Bucket });
+  expect(await historyError()).toMatch(/hint: .*`cairn s3 bucket audit older`/);
   await s3.putObject({ Bucket, Key: "small", Body: "small", ServerSideEncryption: "AES256" });
   await s3.putObject({ Bucket, Key: "sealed", Body: "mine", ...CUSTOMER });
   await upload(Bucket, "whole", undefined, { ServerSideEncryption: "AES256" });

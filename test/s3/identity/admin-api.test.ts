@@ -152,6 +152,15 @@ test("a bucket named minio keeps its objects, and swallows no command of mc", as
   expect(await bench.code(bench.root, GROUPS, { headers })).toBe("ok");
 });
 
+test("a route that Cairn lacks is explained, also the trace, whose answer mc drops", async () => {
+  const bench = new Bench();
+  for (const route of ["trace", "log"])
+    expect(await bench.send(bench.root, "GET", `${API}/${route}`)).toMatchObject({
+      code: "NotImplemented",
+      text: expect.stringContaining("This is Cairn."),
+    });
+});
+
 test("a body that is cut, changed or under another secret does not open", async () => {
   const body = sealed("secret", { a: 1 });
   expect(Buffer.from(await openEnvelope("secret", body)).toString()).toBe('{"a":1}');

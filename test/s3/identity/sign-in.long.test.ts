@@ -59,7 +59,10 @@ test("a provider's session works on every node, survives a restore, and ends wit
   expect((await live.run("secret", "rotate", "--yes")).status).toBe(0);
   const target = await quickRepository(join(live.bench.folder, "backups"));
   await create(live, target);
-  await s3("issuer revoke corp bob");
+  expect(await live.run("s3", "issuer", "revoke", "corp", "bob")).toMatchObject({
+    status: 0,
+    stderr: expect.stringContaining("a mistyped name is accepted too"),
+  });
   expect(await codesOn(live, keys)).toEqual(["NoSuchKey", "NoSuchKey", "NoSuchKey"]);
   await s3("issuer delete corp --yes");
   expect(await codesOn(live, keys)).toEqual(live.ids.map(() => "InvalidAccessKeyId"));

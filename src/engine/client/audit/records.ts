@@ -6,7 +6,13 @@ import { EngineError } from "../../base/errors.ts";
 import type { AuditChain, ChainState } from "../../s3/audit/chain.ts";
 import { auditHash, isAuditId, parseRecord } from "../../s3/audit/record.ts";
 import type { Audit } from "../../s3/metadata/schema.ts";
-import { isS3NotFound, type RetryPolicy, rejectHtmlBody, withRetries } from "../retry.ts";
+import {
+  HttpRefusal,
+  isS3NotFound,
+  type RetryPolicy,
+  rejectHtmlBody,
+  withRetries,
+} from "../retry.ts";
 import type { S3Client, S3ClientRequest } from "../s3.ts";
 
 export type AuditGateway = RetryPolicy & { readonly bucket: string; readonly client: S3Client };
@@ -72,9 +78,12 @@ export async function fetchAuditState(
   mustBeAudited: boolean,
 ): Promise<AuditState> {
   const body = await fetchAuditBytes(gateway, { "cairn-audit": "" }).catch((error: unknown) => {
-    throw mustBeAudited && isS3NotFound(error)
-      ? new EngineError("S3_AUDIT", `the audited bucket is gone: ${error.message}`)
-      : error;
+    if (!isS3NotFound(error)) throw error;
+    const { code, message, answer } = error;
+    if (mustBeAudited) throw new EngineError("S3_AUDIT", `the audited bucket is gone: ${message}`);
+    if (answer.s3Code !== "NoSuchAudit") throw error;
+    const ownHint = `its changes so far have no records; \`cairn s3 bucket audit ${gateway.bucket}\` records those from now on, and cannot be undone`;
+    throw new HttpRefusal({ code, message, ownHint }, answer);
   });
   return pageIn(body).state;
 }

@@ -71,10 +71,7 @@ const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string, prefix?: st
     "this needs the newest format of the store: run `cairn node finalize`",
   ],
   "token-has-no-secret": ["invalid", "that token is for a certificate, and has no secret"],
-  "not-empty": [
-    "conflict",
-    "the store has keys, and an import needs an empty one: `cairn kv delete --prefix ''` deletes them all",
-  ],
+  "not-empty": ["conflict", "the store has keys, and an import needs an empty one"],
   "bad-import": ["invalid", "the revisions of the import are impossible"],
   "token-exists": ["conflict", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
