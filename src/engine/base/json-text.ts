@@ -13,21 +13,42 @@ export function tryJsonObject(text: string): Readonly<Record<string, unknown>> |
   }
 }
 
-/**
- * The line of the first error in invalid JSON, which the runtime's parser does not report. Its
- * streaming parser distinguishes an invalid prefix from an incomplete one, and treats a tab like a line
- * break.
- */
-export function jsonErrorLine(json: string): number {
-  const lines = json.trimEnd().split(/\r\n?|\n/);
-  let [right, wrong] = [0, lines.length];
-  while (wrong - right > 1) {
-    const count = (right + wrong) >> 1;
-    if (Bun.JSONL.parseChunk(`${lines.slice(0, count).join("\t")}\t`).error) wrong = count;
-    else right = count;
+const SPACE = /[ \t\r\n]*/y;
+// biome-ignore lint/suspicious/noControlCharactersInRegex: JSON forbids them in a string
+const STRING = /"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*"/y;
+const LITERAL = /true|false|null|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?/y;
+
+/** Where the first token begins that JSON's grammar does not allow. */
+function jsonErrorOffset(json: string): number {
+  let at = 0;
+  const skip = (pattern: RegExp): boolean => {
+    pattern.lastIndex = at;
+    if (!pattern.test(json)) return false;
+    at = pattern.lastIndex;
+    return true;
+  };
+  const take = (token: RegExp | string): boolean => {
+    const isThere = typeof token === "string" ? json[at] === token : skip(token);
+    if (isThere && typeof token === "string") at++;
+    return isThere && skip(SPACE);
+  };
+  const closers: string[] = [];
+  for (skip(SPACE); ;) {
+    if (closers.at(-1) === "}" && !(take(STRING) && take(":"))) return at;
+    const closer = take("{") ? "}" : take("[") ? "]" : null;
+    if (closer === null && !take(STRING) && !take(LITERAL)) return at;
+    if (closer !== null && !take(closer)) {
+      closers.push(closer);
+      continue;
+    }
+    while (take(closers.at(-1) ?? "")) closers.pop();
+    if (closers.length === 0 || !take(",")) return at;
   }
-  return wrong;
 }
+
+/** The line of the first error in invalid JSON, which `JSON.parse` does not report. The console uses it too. */
+export const jsonErrorLine = (json: string): number =>
+  json.slice(0, jsonErrorOffset(json.trimEnd())).split(/\r\n?|\n/).length;
 
 const nameCountIn = (json: string): number =>
   json.match(/"(?:[^"\\]|\\.)*"\s*:?/g)?.filter((token) => token.endsWith(":")).length ?? 0;
