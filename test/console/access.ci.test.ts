@@ -6,7 +6,7 @@ import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
 import { type Keys, sdkAt, sendRaw, signRaw } from "../s3/cluster.ts";
 import { keysOf, policy, statement } from "../s3/identity/bench.ts";
-import { CHROMIUM, FLAGS } from "./browser-bench.ts";
+import { ADMIN_TOKEN, CHROMIUM, FLAGS } from "./browser-bench.ts";
 import { press, shows } from "./steps.ts";
 
 const TEST_MS = 240_000;
@@ -67,6 +67,7 @@ beforeAll(async () => {
     (name, at) => `CAIRN_${name}_PORT=${live.port("a", at)}`,
   );
   variables.push(`MINIO_ROOT_USER=${ROOT.accessKey}`, `MINIO_ROOT_PASSWORD=${ROOT.secretKey}`);
+  variables.push(`CAIRN_ADMIN_TOKEN=${ADMIN_TOKEN}`);
   variables.push("CAIRN_LISTEN=127.0.0.1", `CAIRN_CONSOLE_PORT=${live.port("b", 0)}`);
   live.spawn("a", [
     "env",
@@ -237,3 +238,16 @@ browserTest(
     expect(await dialog.textContent()).not.toContain("cannot be undone");
   },
 );
+
+browserTest("Keys does not delete MINIO_ROOT_USER", async () => {
+  await confirm("Cancel");
+  await press(page, "Sign out");
+  await press(page, "Use the admin token");
+  await page.getByLabel("Admin token").fill(ADMIN_TOKEN);
+  await page.keyboard.press("Enter");
+  await page.getByRole("link", { name: "Keys" }).click();
+  await press(row(ROOT.accessKey), "Delete");
+  await press(dialog, "Delete");
+  await shows(dialog, "[role=alert]", "change MINIO_ROOT_USER");
+  expect(await statusOf(ROOT, "/docs/readme")).toBe(200);
+});

@@ -116,12 +116,13 @@ browserTest(
   async () => {
     fileWith("tree/sub/a+b %41.txt", "deep");
     fileWith("tree/dot.png", PNG);
+    mkdirSync(join(live.bench.folder, "tree/vacant"));
     const session = await page.context().newCDPSession(page);
     const data = { items: [], files: [join(live.bench.folder, "tree")], dragOperationsMask: 1 };
     for (const type of ["dragEnter", "dragOver", "drop"] as const)
       await session.send("Input.dispatchDragEvent", { type, x: 600, y: 300, data });
-    await shows(".uploads", "2 of 2 files uploaded");
-    expect(await keysIn("")).toEqual(["tree/dot.png", "tree/sub/a+b %41.txt"]);
+    await shows(".uploads", "3 of 3 files uploaded");
+    expect(await keysIn("")).toEqual(["tree/dot.png", "tree/sub/a+b %41.txt", "tree/vacant/"]);
     await click("Close");
     await page.getByRole("link", { name: "tree/" }).click();
     await page.getByRole("link", { name: "sub/" }).click();
@@ -264,7 +265,10 @@ browserTest("a folder is listed in pages, and its deletion says how much it dele
     ({ LastModified }) => +LastModified > counted,
   );
   await click("Delete", page.locator("dialog"));
-  await shows("dialog [role=alert]", "Kept 1 object stored since the count.");
+  await shows(
+    "dialog [role=alert]",
+    "105 deleted, 1 refused, 0 left. many/late could not be deleted. It was stored since the count.",
+  );
   expect(await keysIn("many")).toEqual(["many/late"]);
   await shows("dialog", "This deletes 1 object, 2 B.");
   await confirm("Delete");

@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { type Browser, chromium, type Locator, type Page } from "playwright-core";
+import { shellQuote } from "../../src/engine/base/text.ts";
 import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { killProcesses } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -193,6 +194,28 @@ browserTest("the commands of a bucket's settings and of an audited object", asyn
   const verify = await copy("cairn s3 verify");
   for (const link of ["Download", "Download proof"]) await download(link);
   for (const script of [verify, `${saved}\n${verify}`]) await output(script);
+  await page.goto(`${url}#bucket=ledger&view=settings`);
+  await output(`${saved}\n${await copy("cairn s3 audit")}`);
+});
+
+browserTest("the command of an audited object runs for any name", async () => {
+  const names = [
+    ...["backup.2026-01-08.sql", "re\u0301sum\u00e9.pdf", "invoice (1).pdf", "-rf", ".env"],
+    ...[`it's $(a) "b": 5%20~*?.txt. `, "a\u202eb\tc", `${"é".repeat(200)}.txt`, "photo", "a.lnk"],
+  ];
+  for (const name of names) {
+    const type = name === "photo" ? "image/png" : "text/plain";
+    await cairn(`s3 put source ${shellQuote(`ledger/${name}`)} --content-type ${type}`);
+  }
+  await cairn("s3 proof ledger/a.lnk -o published --timeout 60s");
+  for (const name of names) {
+    await page.goto(`${url}#bucket=ledger&view=settings`);
+    await page.getByLabel("Path of an object").fill(name);
+    await press(page, "Show history");
+    const verify = await copy("cairn s3 verify");
+    for (const link of ["Download", "Download proof"]) await download(link);
+    await output(verify);
+  }
 });
 
 browserTest(
@@ -257,7 +280,7 @@ browserTest("the console's source has no other command", async () => {
     "views/keys.tsx": 2,
     // These two are addresses.
     "views/object.tsx": 2,
-    "views/settings.tsx": 2,
+    "views/settings.tsx": 3,
     "views/sign-in.tsx": 1,
   });
 });

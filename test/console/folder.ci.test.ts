@@ -4,7 +4,7 @@ import type { S3 } from "@aws-sdk/client-s3";
 import type { Page } from "playwright-core";
 import { sdkAt } from "../s3/cluster.ts";
 import { BrowserBench, CHROMIUM } from "./browser-bench.ts";
-import { press, shows } from "./steps.ts";
+import { loseAnswer, press, problemIn, shows } from "./steps.ts";
 
 const TEST_MS = 240_000;
 const Bucket = "docs";
@@ -126,19 +126,98 @@ browserTest("a long search shows its first hits and its progress, stops, and goe
   await shows(page, "tbody", "9-needle");
 });
 
-browserTest('"Select all" takes every page, and a row can be left out', async () => {
+browserTest('"Select all" takes every page, and its deletion goes on past a refusal', async () => {
   await visit({ prefix: LONG });
   await shows(page, "tbody", "1000");
   await page.getByLabel("Select all").check();
   await shows(page, "button", "Delete 1,402 selected");
   await page.getByLabel(`Select ${LONG}1007`).uncheck();
+  await s3.putObject({ Bucket, Key: `${LONG}1008`, Body: "newer" });
   await deleteSelected("1,401");
+  await shows(page, "dialog [role=alert]", /^1,400 deleted, 1 refused, 0 left\. .*1008 could not/);
+  expect(await keysIn("long/")).toEqual([`${LONG}1007`, `${LONG}1008`]);
+  await press(page.locator("dialog"), "Cancel");
+  await shows(page, "tbody", "5 B");
+  await press(page, "Delete 1 selected");
+  await press(page.locator("dialog"), "Delete");
   await page.locator("dialog").waitFor({ state: "detached" });
   expect(await keysIn("long/")).toEqual([`${LONG}1007`]);
   await page
     .getByRole("button", { name: /selected/ })
     .first()
     .waitFor({ state: "detached" });
+});
+
+browserTest("a deletion whose answer is lost says what is left, and can be repeated", async () => {
+  await putAll([...numbered("cut/", 10), "cut/sub/a", "cut/sub/b"]);
+  await visit({ prefix: "cut/" });
+  await page.getByLabel("Select all").check();
+  await page.route(/[?&]delete=/, loseAnswer, { times: 1 });
+  await press(page, "Delete 11 selected");
+  await press(page.locator("dialog"), "Delete");
+  await shows(page, "dialog [role=alert]", "0 deleted, 0 refused, 12 left. The node is not");
+  expect(await keysIn("cut/")).toEqual(["cut/sub/a", "cut/sub/b"]);
+  await press(page.locator("dialog"), "Delete");
+  await page.locator("dialog").waitFor({ state: "detached" });
+  expect(await keysIn("cut/")).toEqual([]);
+});
+
+browserTest("a selection is restored past a refusal, and replaces no newer object", async () => {
+  await s3.putObject({ Bucket, Key: "cut/1009", Body: "newest" });
+  await s3.deleteObject({ Bucket, Key: "cut/1009" });
+  await visit({ view: "deleted", prefix: "cut/" });
+  await page.getByLabel("Select all").check();
+  await press(page, "Restore 11 selected");
+  await shows(page, "dialog", "This brings back 12 deleted objects");
+  live.onRequest = (url) => {
+    if (url.searchParams.get("path") === "/docs/cut/1001")
+      return putAll(["cut/1001"]).then(() => undefined);
+    const isDenied = url.searchParams.get("path") === "/docs/cut/1002";
+    return isDenied ? Promise.resolve(new Response("", { status: 403 })) : undefined;
+  };
+  await press(page.locator("dialog"), "Restore");
+  await shows(
+    page,
+    "dialog [role=alert]",
+    /^10 restored, 2 refused, 0 left\. cut.1001 .* stored again meanwhile\. cut.1002 .* not allowed/,
+  );
+  live.onRequest = () => undefined;
+  await shows(page, "dialog", "This brings back 1 deleted object,");
+  await press(page.locator("dialog"), "Restore");
+  await page.locator("dialog").waitFor({ state: "detached" });
+  expect(await keysIn("cut/")).toEqual([...numbered("cut/", 10), "cut/sub/a", "cut/sub/b"]);
+  expect((await s3.headObject({ Bucket, Key: "cut/1009" })).ContentLength).toBe(6);
+  await page.getByRole("link", { name: "1009" }).click();
+  await page.getByRole("region", { name: "Versions" }).getByRole("link").last().click();
+  await shows(page, "tbody tr:last-child", "shown above");
+});
+
+browserTest("a new folder needs a usable and free name, and a search finds it", async () => {
+  const create = async (name: string): Promise<string> => {
+    await page.getByLabel("Name", { exact: true }).fill(name);
+    const problem = await problemIn(page.getByLabel("Name", { exact: true }));
+    await press(page.locator("dialog"), "Create");
+    return problem;
+  };
+  await visit({ prefix: "found/" });
+  await press(page, "New folder");
+  for (const name of ["..", "/", " ", "a//b", "a "]) expect(await create(name)).toContain("folder");
+  expect(await create("vacant")).toBe("");
+  await shows(page, "h1", "vacant");
+  await visit({ prefix: "found/", search: "vaca" });
+  await shows(page, "tbody a.folder", "vacant/");
+  await press(page, "New folder");
+  await create("vacant");
+  await shows(page, "dialog [role=alert]", "A folder of this name exists already.");
+});
+
+browserTest("an object with a customer's key says why it is not shown", async () => {
+  const SSECustomerKey = new Uint8Array(32).toBase64();
+  const SSECustomerKeyMD5 = Bun.MD5.hash(new Uint8Array(32), "base64");
+  const sealed = { SSECustomerAlgorithm: "AES256", SSECustomerKey, SSECustomerKeyMD5 };
+  await s3.putObject({ Bucket, Key: "sealed", Body: "1", ...sealed });
+  await visit({ key: "sealed" });
+  await shows(page, "[role=alert]", "encrypted with a customer key");
 });
 
 browserTest("a deletion that promised to keep versions stops once versioning is off", async () => {

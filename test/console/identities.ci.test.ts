@@ -3,12 +3,12 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Locator, Page, Route } from "playwright-core";
-import { signedHeaders } from "../../src/engine/console/api/sign.ts";
+import type { Page, Route } from "playwright-core";
+import { signedHeaders, urlOf } from "../../src/engine/console/api/sign.ts";
 import { killProcesses } from "../cluster/cluster.ts";
 import type { Keys } from "../s3/cluster.ts";
 import { ADMIN_TOKEN, BrowserBench, CHROMIUM } from "./browser-bench.ts";
-import { homePolicy, press, shows, workInOwnFolder } from "./steps.ts";
+import { homePolicy, loseAnswer, press, problemIn, shows, workInOwnFolder } from "./steps.ts";
 
 const TEST_MS = 240_000;
 const ADA = { accessKey: "ada", secretKey: "the secret of ada" };
@@ -44,9 +44,6 @@ async function refused(verb: string, words: string): Promise<void> {
   await shows(page, "dialog [role=alert]", words);
   await confirm("Cancel");
 }
-
-const problemIn = (field: Locator): Promise<string> =>
-  field.evaluate((input: HTMLInputElement) => input.validationMessage);
 
 async function signIn(login: Keys | "admin token", isKept = false): Promise<void> {
   if (page.url().startsWith(live.url)) await page.evaluate("sessionStorage.clear()");
@@ -121,8 +118,13 @@ browserTest("that user's key makes a policy, a group and a user", async () => {
   await page.getByLabel("Document").fill('{"Statement": [{"Effect": "Perhaps"}]}');
   await press(page.locator("dialog"), "Create");
   expect(await problemIn(page.getByLabel("Document"))).toBe("Effect must be Allow or Deny.");
+  await page.getByLabel("Document").fill('{\n"Statement": [\n{"Effect" "Allow"}\n]\n}');
+  expect(await problemIn(page.getByLabel("Document"))).toContain("not valid JSON in line 3");
   await page.getByLabel("Document").fill(homePolicy("aws:username"));
   await confirm("Create");
+  await press(row("readonly"), "Edit");
+  await shows(page, "dialog .note", "readonly is a built-in policy");
+  await confirm("Cancel");
   await open("Groups");
   await press(page, "Create group");
   await box("Name").fill("staff");
@@ -337,6 +339,91 @@ browserTest(
   },
 );
 
+browserTest("a lost answer to Create key leaves no stray key and no second one", async () => {
+  const working = async (name: string): Promise<Keys[]> =>
+    (await run("s3", "key", "list", "--json"))
+      .trim()
+      .split("\n")
+      .map((line) => JSON.parse(line))
+      .filter((key) => key.name === name && !key.isRevoked);
+  const begin = async (name: string): Promise<void> => {
+    await press(page, "Create key");
+    await box("Name").fill(name);
+    await page.getByLabel("Bucket, or").fill("home");
+  };
+  const createInVain = async (name: string): Promise<void> => {
+    await begin(name);
+    await page.route(/add-key$/, loseAnswer, { times: 1 });
+    await page.route(/update-key$/, (route) => route.abort(), { times: 1 });
+    await press(page.locator("dialog"), "Create");
+    await shows(page, "dialog [role=alert]", "not answering");
+  };
+  await createInVain("twice");
+  await press(page.locator("dialog"), "Create");
+  const lines = await page.locator("dialog pre").textContent();
+  const [accessKey, secretKey] = lines.match(/(?<==).*/g);
+  await confirm("Close");
+  expect(await working("twice")).toMatchObject([{ accessKey }]);
+  const ask = { path: "home", query: { "list-type": "2" } };
+  const headers = signedHeaders({ accessKey, secretKey }, ask, Date.now());
+  expect((await fetch(`${live.node("b").console}/${urlOf(ask)}`, { headers })).status).toBe(200);
+  await begin("twice");
+  await refused("Create", "A key named twice exists already.");
+  await createInVain("stray");
+  expect(await working("stray")).toHaveLength(1);
+  const revoked = page.waitForResponse(/revoke$/);
+  await confirm("Cancel");
+  await revoked;
+  expect(await working("stray")).toEqual([]);
+});
+
+browserTest("a key that would open nothing is not saved", async () => {
+  await press(row("twice"), "Edit");
+  for (const prefix of ["/pub/", "pub/ "]) {
+    await page.getByLabel("Prefix").fill(prefix);
+    await press(page.locator("dialog"), "Save");
+    await shows(page, "dialog [role=alert]", prefix === "/pub/" ? "a slash" : "white space");
+  }
+  await press(page, "Remove grant");
+  await refused("Save", "A key needs a grant.");
+});
+
+browserTest(
+  "a disabled user is not created again, and Keys names it and its accounts",
+  async () => {
+    const idle = { accessKey: "idle", secretKey: "the secret of idle" };
+    await run("s3", "user", "create", "idle", "--secret-key", idle.secretKey);
+    await run("s3", "key", "create", "--parent", "idle");
+    await run("s3", "user", "disable", "idle");
+    await open("Users");
+    await createUser(idle);
+    await refused("Create", "The user idle exists already.");
+    await open("Keys");
+    await shows(page, "tbody .badge", "its parent is disabled");
+    await shows(row("idle"), ".badge", "disabled");
+  },
+);
+
+browserTest("a list is searched, and leaves a page whose last row is deleted", async () => {
+  const others = Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`u${at}`, {}]));
+  await page.route(/list-users/, async (route) => {
+    const url = route.request().url().replace("console.test", "127.0.0.1");
+    const { idle } = await (await route.fetch({ url })).json();
+    await route.fulfill({ json: { ...others, idle } });
+  });
+  await open("Users");
+  await page.getByLabel("Search this list").fill("IDL");
+  await row("idle").waitFor();
+  expect(await page.locator("tbody tr").count()).toBe(1);
+  await page.getByLabel("Search this list").fill("");
+  await press(page, "Next");
+  await press(row("idle"), "Delete");
+  await confirm("Delete");
+  await row("u0").waitFor();
+  await page.unroute(/list-users/);
+  await open("Keys");
+});
+
 browserTest("a stale page gives a key no right back, and does not delete it", async () => {
   await shows(row("places"), "td", "read, write, list");
   const id = await row("places").locator("th p").textContent();
@@ -405,7 +492,13 @@ browserTest("status names the console", async () => {
 });
 
 browserTest("the admin token signs in and sees the health without a quorum", async () => {
+  await signIn(BOSS, true);
   await killProcesses(...["a", "c"].map((id) => live.node(id).pid));
+  const released = Promise.withResolvers<undefined>();
+  live.onRequest = ({ pathname }) => (pathname.endsWith("/about") ? released.promise : undefined);
+  await page.reload({ waitUntil: "commit" });
+  await shows(page, "body", "Waiting for the node");
+  released.resolve(undefined);
   await signIn("admin token");
   await open("Health");
   await shows(page, "main > .row .badge", "unavailable");

@@ -16,6 +16,8 @@ export class TestProvider {
   url = "";
   /** Whether it passes over `prompt` and `max_age`, and so leaves `auth_time` out. */
   ignoresPrompt = false;
+  /** Whether it fails to redeem codes. */
+  isBroken = false;
   private redirectUri = "";
   private provider!: Provider;
   private readonly server = createServer(
@@ -57,6 +59,7 @@ export class TestProvider {
 
   private async answer(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
     const { provider } = this;
+    if (this.isBroken && request.url === "/token") return response.writeHead(500).end();
     if (this.ignoresPrompt) request.url = request.url?.replace(/&(prompt|max_age)=\w+/g, "");
     if (!request.url?.startsWith("/interaction/")) return provider.callback()(request, response);
     if (request.method === "GET") return response.setHeader("content-type", "text/html").end(FORM);

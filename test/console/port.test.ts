@@ -118,7 +118,7 @@ test("whatever comes from storage is a sandboxed attachment", async () => {
       etag: '"1"',
       "content-type": "application/octet-stream",
       "x-cairn-content-type": "text/html",
-      "content-disposition": "attachment; filename*=UTF-8''a%22%C3%A9.html",
+      "content-disposition": "attachment; filename*=UTF-8''a_%C3%A9.html",
       "content-security-policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
       "x-content-type-options": "nosniff",
       "cache-control": "no-store",

@@ -115,6 +115,14 @@ browserTest("a lifecycle rule needs a place and days, and is the command line's 
     { Filter: { Prefix: "tmp/" }, Expiration: { Days: 30 } },
   ]);
   await shows(section("Lifecycle rules"), ".note", /"tmp\/"\.$/);
+  await edit("Lifecycle rules");
+  await type("Prefix", "tmp");
+  await type("Days to keep unfinished uploads", "2");
+  await press(dialog, "Add rule");
+  await confirm("Save");
+  expect((await s3.getBucketLifecycleConfiguration({ Bucket })).Rules).toMatchObject([
+    { Expiration: { Days: 30 }, AbortIncompleteMultipartUpload: { DaysAfterInitiation: 2 } },
+  ]);
   await setVersioning(Bucket, "Enabled");
   await press(page, "Refresh");
   await shows(section("Lifecycle rules"), ".note", "Expired objects stay as old versions.");
@@ -323,6 +331,24 @@ browserTest("a replacement drops what describes the old bytes, and obeys the pol
   expect(await replace()).toBe(403);
 });
 
+browserTest(
+  "a quota reopens as it was typed, and Refresh counts what is stored again",
+  async () => {
+    await settingsOfNew("small");
+    await press(page, "Set quota");
+    await type("GiB", "0.02");
+    await confirm("Save");
+    await shows(page, ".fact", "Quota 20.5 MiB");
+    await press(page, "Set quota");
+    expect(await dialog.getByLabel("GiB").inputValue()).toBe("0.02");
+    await visit({ view: "health" });
+    await shows(page, "#addresses", "Stored in buckets");
+    const counted = page.waitForRequest(/admin\/s3\/buckets/);
+    await press(page, "Refresh");
+    await counted;
+  },
+);
+
 browserTest("the audit's command runs as it is copied, and prefers the saved keys", async () => {
   await visit({});
   await press(page, "Create bucket");
@@ -345,8 +371,11 @@ browserTest("the audit's command runs as it is copied, and prefers the saved key
     Bun.spawnSync(["/bin/sh", "-c", `${lines}\n${command}`], { cwd: live.bench.folder, env })
       .exitCode;
   expect(saved).toContain(live.ready.log.vkey);
-  expect(["", saved, `AUDIT_ID=${"0".repeat(64)}`, "LOG_VKEY=other"].map(statusAfter)).toEqual([
-    0, 0, 7, 2,
+  const [own, ...others] = ["AUDIT_ID_ledger", "AUDIT_ID_other", "AUDIT_ID"].map(
+    (name) => `${name}=${"0".repeat(64)}`,
+  );
+  expect(["", saved, ...others, own, "LOG_VKEY=other"].map(statusAfter)).toEqual([
+    0, 0, 0, 0, 7, 2,
   ]);
   expect(faults).toEqual([]);
 });

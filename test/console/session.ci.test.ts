@@ -296,6 +296,10 @@ browserTest("a provider that does not ask again signs nobody in as the last pers
   provider.ignoresPrompt = true;
   await press(page, "Continue with corp");
   await shows(page, ".sign-in [role=alert]", "has no auth_time");
+  provider.isBroken = true;
+  await press(page, "Continue with corp");
+  await shows(page, ".sign-in [role=alert]", "The provider has failed with HTTP status 500.");
+  provider.isBroken = false;
   provider.ignoresPrompt = false;
 });
 

@@ -1,7 +1,7 @@
 /** Steps in the console's pages that several tests take. */
 import { expect } from "bun:test";
 import { readFileSync } from "node:fs";
-import type { Locator, Page } from "playwright-core";
+import type { Locator, Page, Route } from "playwright-core";
 
 type Within = Page | Locator;
 
@@ -10,6 +10,16 @@ export const shows = (within: Within, selector: string, text: RegExp | string): 
 
 export const press = (within: Within, name: string): Promise<void> =>
   within.getByRole("button", { name, exact: true }).click();
+
+/** Lets a request reach the node, and drops its answer. */
+export async function loseAnswer(route: Route): Promise<void> {
+  await route.fetch({ url: route.request().url().replace("console.test", "127.0.0.1") });
+  await route.abort();
+}
+
+/** Why the browser would not submit a field. */
+export const problemIn = (field: Locator): Promise<string> =>
+  field.evaluate((input: HTMLInputElement) => input.validationMessage);
 
 /** A policy for one folder of the bucket `home`, which a variable such as `aws:username` names. */
 export function homePolicy(variable: string): string {

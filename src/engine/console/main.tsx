@@ -139,6 +139,8 @@ addEventListener("storage", reclaimSession);
 window.addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
 // Stop the browser from opening a file that is dropped outside the drop zone.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
+// Without a quorum, the node takes several seconds to fail a sign-in.
+render(<p class="empty loading">Waiting for the node…</p>, document.body);
 await (isBackFromProvider() ? finishSignIn() : resumeSession()).catch((failure) =>
   signInFailure.set(failure),
 );

@@ -26,9 +26,7 @@ export async function readFolderRows(
   const narrowing: StringMap = search === "" ? { delimiter: "/" } : { [SEARCH_PARAM]: search };
   const isFound = nameSearch(prefix, search);
   const isMarker = ({ key, kind, size }: ObjectEntry): boolean =>
-    kind !== "folder" &&
-    size === 0 &&
-    key === (search === "" ? parentPrefix(prefix) : parentPrefix(key));
+    kind !== "folder" && size === 0 && key === parentPrefix(prefix);
   const items: ObjectEntry[] = [];
   let readCount = 0;
   // One row more than fits tells whether there is a next page.

@@ -1,10 +1,12 @@
 /**
- * Lists objects and versions a page at a time, and deletes them in pages.
+ * Lists objects and versions a page at a time, deletes them in pages, and restores a version.
  */
+import { Semaphore } from "../../base/semaphore.ts";
 import { element, leaf, type XmlElement } from "../../s3/api/body/xml.ts";
+import { encodePath, KEEP_HEADER, uriEncode } from "../../s3/api/request.ts";
 import type { ResultPage } from "../parts/state.ts";
 import { readXml } from "./read-xml.ts";
-import { RequestFailure } from "./send.ts";
+import { ifTaken, RequestFailure } from "./send.ts";
 import { callS3, fetchXml } from "./session.ts";
 import type { StringMap } from "./sign.ts";
 
@@ -20,6 +22,7 @@ export type ObjectEntry = {
   readonly versionId: string | null;
   readonly isLatest: boolean;
 };
+export type Refusal = { readonly key: string; readonly reason: string };
 export type ListingScope = {
   readonly bucket: string;
   readonly prefix: string;
@@ -88,24 +91,55 @@ export async function* listSelectedPages(
     }
 }
 
-/** Deletes the entries in one DeleteObjects request, unless their content was replaced. If some are refused, throws an error that names the first. */
+const lookups = new Semaphore(4);
+
+/** Whether the node says that a key has no current object. A key that may not list learns nothing. */
+async function isGone(bucket: string, key: string): Promise<boolean> {
+  await lookups.take();
+  return listPage({ bucket, prefix: key }, { "max-keys": "1" })
+    .then(
+      ({ items }) => items[0]?.key !== key,
+      (error: unknown) =>
+        error instanceof RequestFailure && error.status === 403 ? false : Promise.reject(error),
+    )
+    .finally(() => lookups.release());
+}
+
+/** Deletes the entries in one DeleteObjects request, unless their content was replaced. One that is gone already counts as deleted. */
 export async function deleteEntries(
   bucket: string,
   entries: readonly ObjectEntry[],
-): Promise<void> {
-  if (entries.length === 0) return;
-  const objects = entries.map(({ key, versionId, etag }) =>
-    element("Object", leaf("Key", key), leaf("VersionId", versionId), leaf("ETag", etag)),
-  );
+): Promise<Refusal[]> {
+  if (entries.length === 0) return [];
+  const objects = entries.map(({ key, versionId, etag }) => {
+    // A version with an ID of its own never changes.
+    const condition = leaf("ETag", (versionId ?? "null") === "null" ? etag : null);
+    return element("Object", leaf("Key", key), leaf("VersionId", versionId), condition);
+  });
   const body = element("Delete", leaf("Quiet", true), ...objects);
   const result = await fetchXml({ method: "POST", path: bucket, query: { delete: "" }, body });
-  const [first, ...others] = result.all("Error");
-  if (first === undefined) return;
-  const code = first.required("Code");
-  const message =
-    code === "PreconditionFailed"
-      ? "It was replaced since it was shown."
-      : new RequestFailure(403, code, first.required("Message")).message;
-  const more = others.length === 0 ? "" : ` and ${others.length} more`;
-  throw new Error(`${first.text("Key")}${more} could not be deleted. ${message}`);
+  const refusals = result.all("Error").map(async (error): Promise<Refusal[]> => {
+    const [key, code] = [error.required("Key"), error.required("Code")];
+    if (code !== "PreconditionFailed")
+      return [{ key, reason: new RequestFailure(403, code, error.required("Message")).message }];
+    // The condition also fails for a missing object, as after a request whose answer was lost.
+    if (error.text("VersionId") === null && (await isGone(bucket, key))) return [];
+    return [{ key, reason: "It was replaced since it was shown. To delete it, select it anew." }];
+  });
+  return (await Promise.all(refusals)).flat();
+}
+
+/** Makes a copy of a version the current one. With `ifDeleted`, it replaces no object. */
+export async function restoreVersion(
+  bucket: string,
+  { key, versionId }: ObjectEntry,
+  ifDeleted: boolean,
+): Promise<void> {
+  const path = `${bucket}/${key}`;
+  const headers = {
+    "x-amz-copy-source": `${encodePath(path)}?versionId=${uriEncode(versionId ?? "null")}`,
+    [KEEP_HEADER]: "true",
+    ...(ifDeleted && { "if-none-match": "*" }),
+  };
+  await fetchXml({ method: "PUT", path, headers }).catch(ifTaken("It was stored again meanwhile."));
 }

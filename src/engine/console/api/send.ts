@@ -46,6 +46,14 @@ export class RequestFailure extends Error {
   }
 }
 
+/** A `catch` handler that puts the failure of `If-None-Match: *` into these words. */
+export const ifTaken =
+  (words: string) =>
+  (error: unknown): never => {
+    const isTaken = error instanceof RequestFailure && error.code === "PreconditionFailed";
+    throw isTaken ? new RequestFailure(error.status, error.code, words) : error;
+  };
+
 export type XhrOptions = {
   readonly body?: Blob | string;
   /** Aborts the request, but only until the whole body is sent, since the write may then be stored. */

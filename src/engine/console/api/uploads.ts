@@ -72,7 +72,9 @@ export async function startUpload(upload: Upload, mayReplace: boolean): Promise<
     change(upload, { state: "done", sentBytes: upload.file.size });
   } catch (error) {
     const isTaken = error instanceof RequestFailure && error.status === 412;
-    const state = stop.signal.aborted ? "cancelled" : isTaken ? "exists" : "failed";
+    // A folder that exists has nothing to replace.
+    const ifTaken = upload.key.endsWith("/") ? "done" : "exists";
+    const state = stop.signal.aborted ? "cancelled" : isTaken ? ifTaken : "failed";
     change(upload, { state, reason: `${messageOf(error)} ${upload.reason}` });
   } finally {
     files.release();
@@ -164,7 +166,7 @@ async function put(
   }).finally(() => requests.release());
 }
 
-/** Lists the dropped files with their paths, including those in folders. */
+/** Lists the dropped files with their paths, including those in folders. An empty folder becomes an empty object. */
 export async function listDroppedFiles(
   entries: readonly FileSystemEntry[],
 ): Promise<[string, File][]> {
@@ -180,8 +182,9 @@ export async function listDroppedFiles(
     const reader = (entry as FileSystemDirectoryEntry).createReader();
     const read = (): Promise<FileSystemEntry[]> =>
       new Promise((...both) => reader.readEntries(...both));
-    for (let some = await read(); some.length > 0; some = await read())
-      found.push(await listDroppedFiles(some));
+    let some = await read();
+    if (some.length === 0) found.push([[`${entry.fullPath.slice(1)}/`, new File([], entry.name)]]);
+    for (; some.length > 0; some = await read()) found.push(await listDroppedFiles(some));
   }
   return found.flat();
 }

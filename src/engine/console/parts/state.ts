@@ -43,6 +43,9 @@ const changes = new SharedState(0);
 /** Reloads all data that is on the screen. */
 export const refresh = (): void => changes.set(changes.value + 1);
 
+/** A hook that returns a number which each refresh changes. */
+export const useRefreshCount = (): number => changes.use();
+
 /** The result of a load. Both fields are absent until the first response. */
 export type Loaded<T> = { readonly value?: T; readonly error?: unknown };
 

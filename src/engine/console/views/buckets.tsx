@@ -10,7 +10,7 @@ import type { BucketTotals } from "../../s3/api/own-operations.ts";
 import { callS3, fetchXml, grantedPrefixes, putSetting, requireSession } from "../api/session.ts";
 import { Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
 import { Field, SafeText, Table, timeText } from "../parts/elements.tsx";
-import { type Loaded, navigateTo, useLoad, usePages } from "../parts/state.ts";
+import { type Loaded, messageOf, navigateTo, useLoad, usePages } from "../parts/state.ts";
 import { FolderBadges } from "./access.tsx";
 import { Connect } from "./connect.tsx";
 
@@ -106,7 +106,12 @@ function CreateBucket(): JSX.Element {
     const headers = field("lock") ? { [LOCK_ENABLED_HEADER]: "true" } : {};
     // Without a body, an existing bucket is no error.
     await callS3({ method: "PUT", path: bucket, headers, body: "<CreateBucketConfiguration/>" });
-    if (field("audit")) await putSetting(bucket, "cairn-audit");
+    if (field("audit"))
+      await putSetting(bucket, "cairn-audit").catch((error: unknown) => {
+        throw new Error(
+          `${bucket} was created, but may not be audited. ${messageOf(error)} Start the audit in its settings.`,
+        );
+      });
     // The settings hand out what an auditor must save.
     navigateTo(field("audit") ? { view: "settings", bucket } : { bucket });
   };

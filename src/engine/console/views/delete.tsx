@@ -2,11 +2,11 @@
  * The dialog that deletes objects and folders. It first counts what it would delete.
  */
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
-import { pluralized } from "../../base/text.ts";
+import { useState } from "preact/hooks";
 import { deleteEntries, listSelectedPages, type ObjectEntry } from "../api/objects.ts";
 import { RequestFailure } from "../api/send.ts";
 import { fetchXml } from "../api/session.ts";
+import { type BulkProps, useBulk } from "../parts/bulk.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Await, Field, SafeText } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
@@ -34,44 +34,44 @@ export async function checkVersioning(
     throw new Error("The bucket's versioning has changed. Cancel, and look again.");
 }
 
-type Props = { bucket: string; chosen: readonly ObjectEntry[]; after?(): void };
-
-export function DeleteObjects(props: Props): JSX.Element {
-  const { bucket, chosen } = props;
+export function DeleteObjects(props: BulkProps): JSX.Element {
+  const { bucket } = props;
+  const { chosen, closed, progress, run } = useBulk(props, "deleted");
   const [hasVersions, setHasVersions] = useState(false);
-  const [deleted, setDeleted] = useState(0);
-  const [closed] = useState(new AbortController());
-  useEffect(() => () => closed.abort(), []);
   const versioning = useLoad(() => versioningOf(bucket)).value;
-  const total = useLoad(async (signal) => {
-    const sum = { count: 0, bytes: 0, newestMs: 0 };
-    for await (const page of listSelectedPages(bucket, chosen, hasVersions, signal)) {
-      sum.count += page.length;
-      for (const { size } of page) sum.bytes += size;
-      sum.newestMs = Math.max(sum.newestMs, ...page.map(storedMs));
-    }
-    return sum;
-  }, hasVersions);
+  const total = useLoad(
+    async (signal) => {
+      const sum = { count: 0, bytes: 0, newestMs: 0 };
+      for await (const page of listSelectedPages(bucket, chosen, hasVersions, signal)) {
+        sum.count += page.length;
+        for (const { size } of page) sum.bytes += size;
+        sum.newestMs = Math.max(sum.newestMs, ...page.map(storedMs));
+      }
+      return sum;
+    },
+    hasVersions,
+    chosen,
+  );
   const isKept = versioning === "Enabled" && !hasVersions;
   const isUnknown = versioning === null && !hasVersions;
   const otherwise = isUnknown
     ? `${UNKNOWN_VERSIONING} If not, they are gone for good.`
     : "It cannot be undone.";
   const outcome = isKept ? "Their versions stay, and can be brought back." : otherwise;
-  const remove = async (): Promise<void> => {
-    let newCount = 0;
-    for await (const listed of listSelectedPages(bucket, chosen, hasVersions, closed.signal)) {
-      if (isKept) await checkVersioning(bucket, versioning);
-      closed.signal.throwIfAborted();
-      const page = listed.filter((entry) => storedMs(entry) <= (total.value?.newestMs ?? 0));
-      newCount += listed.length - page.length;
-      await deleteEntries(bucket, page);
-      setDeleted((before) => before + page.length);
-    }
-    if (newCount > 0)
-      throw new Error(`Kept ${pluralized(newCount, "object")} stored since the count.`);
-    props.after?.();
-  };
+  const isNew = (entry: ObjectEntry): boolean => storedMs(entry) > (total.value?.newestMs ?? 0);
+  const remove = (): Promise<void> =>
+    run({
+      count: total.value?.count ?? 0,
+      batches: listSelectedPages(bucket, chosen, hasVersions, closed),
+      async act(batch) {
+        if (isKept) await checkVersioning(bucket, versioning);
+        closed.throwIfAborted();
+        const reason = "It was stored since the count.";
+        const kept = batch.filter(isNew).map(({ key }) => ({ key, reason }));
+        const counted = batch.filter((entry) => !isNew(entry));
+        return [...kept, ...(await deleteEntries(bucket, counted))];
+      },
+    });
   return (
     <Dialog
       title="Delete"
@@ -103,7 +103,7 @@ export function DeleteObjects(props: Props): JSX.Element {
           onChange={() => setHasVersions(!hasVersions)}
         />
       )}
-      {deleted > 0 && <p role="status">{deleted.toLocaleString()} deleted so far.</p>}
+      {progress && <p role="status">{progress}</p>}
     </Dialog>
   );
 }

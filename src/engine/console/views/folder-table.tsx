@@ -14,6 +14,7 @@ import { navigateTo, parentPrefix, useLoad, usePages } from "../parts/state.ts";
 import { fetchAccess, PublicBadge } from "./access.tsx";
 import { DeleteObjects } from "./delete.tsx";
 import { DownloadObjects } from "./download.tsx";
+import { RestoreObjects } from "./restore.tsx";
 
 const PAGE_ROWS = 100;
 const SELECTED_ROWS_MAX = 100_000;
@@ -118,6 +119,8 @@ export function FolderTable(scope: FolderScope): JSX.Element {
   };
   const row = (entry: ObjectEntry): JSX.Element => {
     const { key, kind, size, modified } = entry;
+    // A search finds the empty object that stands for a folder.
+    const isFolder = kind === "folder" || (size === 0 && key.endsWith("/"));
     const toggle = (): void =>
       select(ticked.has(key) ? chosen.filter((each) => each.key !== key) : [...chosen, entry]);
     return (
@@ -133,12 +136,12 @@ export function FolderTable(scope: FolderScope): JSX.Element {
         <th>
           <SafeText
             text={key.slice(folder.length) || key}
-            to={kind === "folder" ? { view, bucket, prefix: key } : { bucket, key }}
-            icon={kind}
+            to={isFolder ? { view, bucket, prefix: key } : { bucket, key }}
+            icon={isFolder ? "folder" : kind}
           />
         </th>
         <td>
-          {kind === "object" && sizeText(size)}
+          {kind === "object" && !isFolder && sizeText(size)}
           {kind === "marker" && <span class="badge">deleted</span>}{" "}
           <PublicBadge extent={publicExtents.get(key) ?? "none"} />
         </td>
@@ -178,8 +181,13 @@ export function FolderTable(scope: FolderScope): JSX.Element {
               <DownloadObjects bucket={bucket} chosen={chosen} />
             </DialogButton>
             <DialogButton label={`Delete ${selected}`} class="bad">
-              <DeleteObjects bucket={bucket} chosen={chosen} after={() => select([])} />
+              <DeleteObjects bucket={bucket} chosen={chosen} after={select} />
             </DialogButton>
+            {hasVersions && chosen.some(({ kind }) => kind !== "object") && (
+              <DialogButton label={`Restore ${selected}`}>
+                <RestoreObjects bucket={bucket} chosen={chosen} after={select} />
+              </DialogButton>
+            )}
           </>
         )}
         <Field

@@ -5,8 +5,10 @@
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
 import type { FolderScope } from "../api/folder-rows.ts";
+import { ifTaken } from "../api/send.ts";
 import { callS3, grantedPrefixes } from "../api/session.ts";
 import { enqueueUploads, listDroppedFiles } from "../api/uploads.ts";
+import { checkedBy } from "../parts/checked.ts";
 import { Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
 import { Breadcrumbs, Button, ErrorNotice, Field } from "../parts/elements.tsx";
 import { hrefOf, navigateTo, parentPrefix } from "../parts/state.ts";
@@ -14,6 +16,15 @@ import { BucketBadges } from "./buckets.tsx";
 import { FolderTable } from "./folder-table.tsx";
 
 type Add = (named: [string, File][]) => void;
+
+function checkFolderName(typed: string): void {
+  for (const name of typed.replace(/\/$/, "").split("/")) {
+    if (["", ".", ".."].includes(name))
+      throw new Error("A folder needs a name, and it cannot be . or .. either.");
+    if (name.trim() !== name)
+      throw new Error("A folder's name cannot begin or end with white space.");
+  }
+}
 
 export function Folder(scope: FolderScope): JSX.Element {
   const { bucket, prefix } = scope;
@@ -30,7 +41,11 @@ export function Folder(scope: FolderScope): JSX.Element {
   };
   const create = async (field: FormReader): Promise<void> => {
     const key = `${folder}${field("name").replace(/\/$/, "")}/`;
-    await callS3({ method: "PUT", path: `${bucket}/${key}`, headers: { "if-none-match": "*" } });
+    await callS3({
+      method: "PUT",
+      path: `${bucket}/${key}`,
+      headers: { "if-none-match": "*" },
+    }).catch(ifTaken("A folder of this name exists already."));
     navigateTo({ bucket, prefix: key });
   };
   return (
@@ -50,7 +65,7 @@ export function Folder(scope: FolderScope): JSX.Element {
         )}
         <DialogButton label="New folder">
           <Dialog title="Create a folder" verb="Create" action={create}>
-            <Field label="Name" name="name" required />
+            <Field label="Name" name="name" required {...checkedBy(checkFolderName)} />
           </Dialog>
         </DialogButton>
         <Picker add={add} isFolder />

@@ -2,12 +2,13 @@
  * The cluster's health: the panels of the status page, read with the console's credentials.
  */
 import type { JSX } from "preact";
+import { useCallback } from "preact/hooks";
 import { Dashboard, Summary } from "../../page/dashboard.tsx";
 import { FEED_TIMEOUT_MS, feedFailure, type RouteReader, useFeed } from "../../page/feed.ts";
 import { RequestFailure } from "../api/send.ts";
 import { fetchAbout, fetchReport, requireSession } from "../api/session.ts";
 import { Command, ErrorNotice } from "../parts/elements.tsx";
-import { messageOf, useLoad } from "../parts/state.ts";
+import { messageOf, useLoad, useRefreshCount } from "../parts/state.ts";
 
 const read: RouteReader = <T,>(route: string) =>
   fetchReport<T>(route, AbortSignal.timeout(FEED_TIMEOUT_MS)).catch((error: unknown) =>
@@ -18,6 +19,8 @@ export function Health(): JSX.Element {
   const feed = useFeed(read);
   const { failure } = feed;
   const hasAdminToken = useLoad(fetchAbout).value?.hasAdminToken;
+  // With a new reader, the panels ask again for what they do not poll.
+  const freshRead = useCallback<RouteReader>((route) => read(route), [useRefreshCount()]);
   return (
     <>
       <div class="row">
@@ -32,7 +35,7 @@ export function Health(): JSX.Element {
           <Command line="cairn status" /> on its machine.
         </p>
       )}
-      <Dashboard feed={feed} read={read} />
+      <Dashboard feed={feed} read={freshRead} />
     </>
   );
 }

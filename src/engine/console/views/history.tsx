@@ -3,16 +3,17 @@
  */
 import type { JSX } from "preact";
 import { escapeLine, shellQuote, sizeText } from "../../base/text.ts";
-import { encodePath, KEEP_HEADER, uriEncode } from "../../s3/api/request.ts";
+import { downloadNameOf } from "../../node/console/about.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import { deleteEntries, listPage, type ObjectEntry } from "../api/objects.ts";
+import { deleteEntries, listPage, type ObjectEntry, restoreVersion } from "../api/objects.ts";
 import { RequestFailure } from "../api/send.ts";
-import { callS3, fetchAbout, fetchXml, nullIfNotFound } from "../api/session.ts";
+import { callS3, fetchAbout, nullIfNotFound } from "../api/session.ts";
 import type { StringMap, UnsignedRequest } from "../api/sign.ts";
 import { Confirm } from "../parts/dialog.tsx";
 import { Copyable, Download, SafeText, Section, Table, timeText } from "../parts/elements.tsx";
 import { useLoad, usePages } from "../parts/state.ts";
-import { checkVersioning, UNKNOWN_VERSIONING, versioningOf } from "./delete.tsx";
+import { checkVersioning, versioningOf } from "./delete.tsx";
+import { restoreEffect } from "./restore.tsx";
 
 /** A page of the history covers this many records of the bucket. */
 const SCANNED_RECORDS = 10_000;
@@ -23,15 +24,14 @@ const CHANGES: StringMap = {
   delete: "Deleted",
 };
 
-const RESTORE_EFFECTS: StringMap = {
-  Enabled: "The others stay.",
-  Suspended: "It replaces what was stored while versioning was off.",
-};
-
 type Named = { readonly bucket: string; readonly name: string };
 type Audit = { readonly id: string; readonly count: number; readonly records: AuditRecord[] };
 
-export function Versions({ bucket, name }: Named): JSX.Element | null {
+export function Versions({
+  bucket,
+  name,
+  shown,
+}: Named & { shown: string | undefined }): JSX.Element | null {
   const versioning = useLoad(() => versioningOf(bucket)).value;
   const pages = usePages(async (from: StringMap | undefined) => {
     const page = await listPage({ bucket, prefix: name, hasVersions: true }, { ...from });
@@ -40,27 +40,27 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
   });
   const row = (entry: ObjectEntry): JSX.Element => {
     const [version, time] = [entry.versionId ?? "null", timeText(entry.modified)];
-    const path = `${bucket}/${name}`;
-    const restore = async (): Promise<unknown> => {
+    const restore = async (): Promise<void> => {
       await checkVersioning(bucket, versioning);
-      const source = { "x-amz-copy-source": `${encodePath(path)}?versionId=${uriEncode(version)}` };
-      const headers = { ...source, [KEEP_HEADER]: "true" };
-      return fetchXml({ method: "PUT", path, headers });
+      await restoreVersion(bucket, entry, false);
     };
-    const remove = (): Promise<void> => deleteEntries(bucket, [entry]);
+    const remove = async (): Promise<void> => {
+      const [refusal] = await deleteEntries(bucket, [entry]);
+      if (refusal !== undefined) throw new Error(refusal.reason);
+    };
     const isMarker = entry.kind === "marker";
     return (
       <tr key={version}>
         <th>
           <SafeText text={time} to={isMarker ? undefined : { bucket, key: name, version }} />{" "}
-          {entry.isLatest && <span class="badge leader">current</span>}
+          {entry.isLatest && <span class="badge leader">current</span>}{" "}
+          {version === shown && <span class="badge">shown above</span>}
         </th>
         <td>{isMarker ? "delete marker" : sizeText(entry.size)}</td>
         <td class="actions">
           {!isMarker && !entry.isLatest && (
             <Confirm verb="Restore" title="Restore this version" action={restore}>
-              A copy of the version of {time} becomes the current one.{" "}
-              {RESTORE_EFFECTS[versioning ?? ""] ?? UNKNOWN_VERSIONING}
+              A copy of the version of {time} becomes the current one. {restoreEffect(versioning)}
             </Confirm>
           )}
           <Confirm verb="Delete" title="Delete this version" isDanger action={remove}>
@@ -78,6 +78,17 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
       </Table>
     </Section>
   ) : null;
+}
+
+/** The shell's variable for a bucket's audit ID. Each bucket has its own, since another's ID fails like a false proof. */
+export const auditVariableOf = (bucket: string): string =>
+  `AUDIT_ID_${bucket.replaceAll("-", "_").replaceAll(".", "_DOT_")}`;
+
+/** The options that say what a check trusts: the saved variables, or else what the cluster shows now. */
+export function trustWords(bucket: string, vkey: string, id: string | null): string {
+  const saved = auditVariableOf(bucket);
+  const idWords = id === null ? `\${${saved}:+--id=$${saved}}` : `--id \${${saved}:-${id}}`;
+  return `--vkey \${LOG_VKEY:-${shellQuote(vkey)}} ${idWords}`;
 }
 
 export async function fetchAudit(bucket: string, query: StringMap = {}): Promise<Audit> {
@@ -105,24 +116,21 @@ export function ObjectHistory({
     return audit && { id: audit.id, vkey: (await fetchAbout()).vkey };
   }, proof === null).value;
   if (!trust) return null;
-  // The file name for the example command. An unusual name becomes FILE, since the browser changes it
-  // on saving.
-  const file = /(?:^|\/)(\w[\w -]*(?:\.\w+)*)$/.exec(name)?.[1] ?? "FILE";
+  const file = downloadNameOf(name).replace(/^-/, "./-");
   const words = [`${file}.proof`, "--object", file, "--bucket", bucket];
   if (escapeLine(name) === name) words.push(`--key=${name}`);
-  const id = trust.id === null ? `\${AUDIT_ID:+--id=$AUDIT_ID}` : `--id \${AUDIT_ID:-${trust.id}}`;
   const download = proof && <Download ask={proof} label="Download proof" />;
   return (
     <Section title="Audit history" actions={download}>
       <Records bucket={bucket} name={name} />
       <p>
-        Download the object and its proof, and run this command in their folder.{" "}
-        {file === "FILE" && "FILE is the name of the download. "}
-        It trusts the keys that the cluster shows now. To check the cluster too, first set LOG_VKEY
-        and AUDIT_ID with the lines that were saved from the bucket's settings when its audit began.
+        Download the object and its proof, and run this command in their folder. It trusts the keys
+        that the cluster shows now. To check the cluster too, first run the lines that were saved
+        from the bucket's settings when its audit began. They set LOG_VKEY and{" "}
+        {auditVariableOf(bucket)}.
       </p>
       <Copyable
-        text={`cairn s3 verify ${words.map(shellQuote).join(" ")} --vkey \${LOG_VKEY:-${shellQuote(trust.vkey)}} ${id}`}
+        text={`cairn s3 verify ${words.map(shellQuote).join(" ")} ${trustWords(bucket, trust.vkey, trust.id)}`}
       />
     </Section>
   );

@@ -3,13 +3,15 @@
  */
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import { expiryOf, expiryText, type ReceivedKey, withStates } from "../../admin/key-state.ts";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { expiryOf, expiryText } from "../../admin/key-state.ts";
 import { shellQuote } from "../../base/text.ts";
-import { type Grant, grantText, parseGrant, type S3Credentials } from "../../s3/api/auth/keys.ts";
+import { type Grant, grantText, parseGrant } from "../../s3/api/auth/keys.ts";
 import { placePrefixOf } from "../../s3/api/buckets/place.ts";
 import { isBucketName } from "../../s3/api/request.ts";
-import { callAdmin, fetchAbout, nowMs, type OwnIdentity, requireSession } from "../api/session.ts";
+import { type Key, listKeys, NewKey } from "../api/keys.ts";
+import { callAdmin, fetchAbout, type OwnIdentity, requireSession } from "../api/session.ts";
+import type { StringMap } from "../api/sign.ts";
 import { checkedBy } from "../parts/checked.ts";
 import { Confirm, Dialog, DialogButton, dialog, type FormReader } from "../parts/dialog.tsx";
 import { Button, Command, Copyable, Field, SafeText, Section } from "../parts/elements.tsx";
@@ -29,7 +31,11 @@ const RIGHTS = Object.entries({
   b: "bypass locks",
 });
 
-type Key = ReceivedKey & { readonly digest: string; readonly state: string };
+const STATE_WORDS: StringMap = {
+  "parent-off": "its parent is disabled or expired",
+  "old-root": "former root key",
+};
+
 /** A grant as its fields show it. */
 type TypedGrant = Readonly<Record<"bucket" | "place" | "rights", string>>;
 
@@ -106,10 +112,6 @@ function OwnKey(): JSX.Element {
   );
 }
 
-const listKeys = async (): Promise<Key[]> =>
-  withStates((await callAdmin<{ keys: Key[] }>("keys?digests")).keys, nowMs()).filter(
-    (key) => !key.isRevoked,
-  );
 const accountsOf = async (parent: string): Promise<Key[]> =>
   (await listKeys()).filter(({ identity }) => identity?.parent === parent);
 
@@ -131,18 +133,23 @@ function DeleteKey({ accessKey, identity, digest }: Key): JSX.Element {
   );
 }
 
+function titleOf({ isRoot, name, identity, accessKey }: Key): string {
+  if (isRoot) return "Root key";
+  return name ?? (identity?.parent === null ? accessKey : "Unnamed");
+}
+
 function AllKeys(): JSX.Element {
   const row = (key: Key): JSX.Element => (
     <tr key={key.accessKey}>
       <th>
-        <SafeText text={key.isRoot ? "Root key" : (key.name ?? "Unnamed")} />
+        <SafeText text={titleOf(key)} />
         {!["active", "root"].includes(key.state) && (
           <>
             {" "}
-            <span class="badge warn">{key.state}</span>
+            <span class="badge warn">{STATE_WORDS[key.state] ?? key.state}</span>
           </>
         )}
-        <p class="muted">{key.accessKey}</p>
+        {titleOf(key) !== key.accessKey && <p class="muted">{key.accessKey}</p>}
       </th>
       <td>
         {key.identity && identityLine(key.identity)}
@@ -171,7 +178,13 @@ function AllKeys(): JSX.Element {
     </DialogButton>
   );
   return (
-    <Listing title="Access keys" create={create} columns={["Key", "Grants"]} load={listKeys}>
+    <Listing
+      title="Access keys"
+      create={create}
+      columns={["Key", "Grants"]}
+      load={listKeys}
+      textOf={(key) => `${titleOf(key)} ${key.accessKey}`}
+    >
       {row}
     </Listing>
   );
@@ -179,18 +192,18 @@ function AllKeys(): JSX.Element {
 
 function KeyEditor({ old }: { old?: Key }): JSX.Element {
   const [grants, setGrants] = useState(old?.grants.map(typedGrantOf) ?? [NEW_GRANT]);
+  const [fresh] = useState(() => new NewKey());
+  // After Cancel or a sign-out, nobody may see the secret, and so nobody could use the key.
+  useLayoutEffect(() => () => void fresh.abandon(), []);
   const save = async (field: FormReader): Promise<unknown> => {
     const body = {
       name: field("name"),
       grants: grants.map((each) => grantText(grantOf(each))),
     };
+    if (grants.length === 0) throw new Error("A key needs a grant.");
     if (old !== undefined)
       return callAdmin("update-key", { ...body, accessKey: old.accessKey, ifDigest: old.digest });
-    if (grants.length === 0) throw new Error("A key needs a grant.");
-    const [{ token }, own] = [requireSession(), dialog.value];
-    const { accessKey, secretKey } = await callAdmin<S3Credentials>("add-key", body, token);
-    // After Cancel or a sign-out, nobody may see the secret, and so nobody could use the key.
-    if (dialog.value !== own) return callAdmin("revoke", { accessKey }, token);
+    const { accessKey, secretKey } = await fresh.save(body);
     return dialog.set(
       <Dialog title="The key is created">
         <p class="note warn">Copy the secret now. It is not shown again.</p>

@@ -7,6 +7,7 @@ import { escapeText, roundedDuration, sizeText } from "../../base/text.ts";
 import { ENCODING_HEADER, SAFE_IMAGE_TYPE, TYPE_HEADER } from "../../node/console/about.ts";
 import { encodePath, uriEncode } from "../../s3/api/request.ts";
 import { reasonText } from "../../s3/api/survey/answer.ts";
+import { RequestFailure } from "../api/send.ts";
 import {
   callS3,
   fetchAbout,
@@ -43,6 +44,18 @@ type Shown = { readonly ask: UnsignedRequest; readonly head: XMLHttpRequest };
 const sizeIn = (head: XMLHttpRequest): number =>
   Number(head.getResponseHeader("content-length") ?? Number.NaN);
 
+/** The object's headers, or null if it is missing. */
+async function fetchHead(ask: UnsignedRequest): Promise<XMLHttpRequest | null> {
+  try {
+    return await callS3({ ...ask, method: "HEAD" });
+  } catch (error) {
+    // The answer to a HEAD has no body, so only a GET tells the reason, such as a customer's key.
+    if (error instanceof RequestFailure && error.status === 400)
+      await callS3({ ...ask, headers: { range: "bytes=0-0" } });
+    return nullIfNotFound(error);
+  }
+}
+
 export function ObjectView(props: {
   bucket: string;
   name: string;
@@ -53,7 +66,7 @@ export function ObjectView(props: {
     path: `${bucket}/${key}`,
     query: version ? { versionId: version } : {},
   };
-  const loaded = useLoad(() => callS3({ ...ask, method: "HEAD" }).catch(nullIfNotFound));
+  const loaded = useLoad(() => fetchHead(ask));
   const head = loaded.value;
   const folder = parentPrefix(key);
   const entry = { key, kind: "object", modified: null, versionId: null, isLatest: true } as const;
@@ -71,7 +84,7 @@ export function ObjectView(props: {
             <DeleteObjects
               bucket={bucket}
               chosen={[{ ...entry, size: sizeIn(head), etag: head.getResponseHeader("etag") }]}
-              after={() => navigateTo({ bucket, prefix: folder })}
+              after={(rest) => rest.length === 0 && navigateTo({ bucket, prefix: folder })}
             />
           </DialogButton>
         )}
@@ -92,7 +105,7 @@ export function ObjectView(props: {
           )
         }
       </Await>
-      <Versions bucket={bucket} name={key} />
+      <Versions bucket={bucket} name={key} shown={version} />
       <ObjectHistory bucket={bucket} name={key} ask={head ? ask : null} />
     </>
   );

@@ -3,7 +3,7 @@
  */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { parseNamedPolicy } from "../../s3/api/access/named-policy.ts";
+import { BUILT_IN_POLICIES, parseNamedPolicy } from "../../s3/api/access/named-policy.ts";
 import { isBucketName } from "../../s3/api/request.ts";
 import { checkName } from "../../s3/identity/credentials.ts";
 import { listPolicies } from "../api/identities.ts";
@@ -74,7 +74,13 @@ export function Policies(): JSX.Element {
     </tr>
   );
   return (
-    <Listing title="Policies" create={create} columns={["Policy", "Document"]} load={listPolicies}>
+    <Listing
+      title="Policies"
+      create={create}
+      columns={["Policy", "Document"]}
+      load={listPolicies}
+      textOf={([name]) => name}
+    >
       {row}
     </Listing>
   );
@@ -101,6 +107,12 @@ function Editor({ name: old, document }: { name?: string; document: object }): J
           required
           {...checkedBy((text) => checkName("policy", text.trim()))}
         />
+      )}
+      {BUILT_IN_POLICIES.has(old ?? "") && (
+        <p class="note warn">
+          {old} is a built-in policy. What you save replaces it for everybody who has it. To keep
+          it, create a policy with another name.
+        </p>
       )}
       <label class="field">
         Document

@@ -109,7 +109,11 @@ export const RULE_KINDS: readonly Kind[] = [
       const daysIn = (name: string): number | null => (field(name) ? Number(field(name)) : null);
       const days = { current: daysIn("days"), old: daysIn("old"), uploads: daysIn("parts") };
       if (!Object.values(days).some(Boolean)) throw new Error("Give a number of days as well.");
-      return withExpiry(rules, prefix, days, sha256Hex);
+      const all = withExpiry(rules, prefix, days, sha256Hex);
+      // The place's rule comes last. It keeps the days for which the form is empty.
+      const added = all.at(-1);
+      const earlier = rules.find(({ ID, Status }) => ID === added?.ID && Status === "Enabled");
+      return all.with(-1, { ...earlier, ...added });
     },
   },
   {

@@ -15,10 +15,11 @@ import {
   requireSession,
 } from "../api/session.ts";
 import { ifSettingIs } from "../api/sign.ts";
-import { Confirm, Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
+import { Confirm, Dialog, DialogButton, type FormReader, fieldsOf } from "../parts/dialog.tsx";
 import {
   Await,
   Breadcrumbs,
+  Button,
   Command,
   Copyable,
   Field,
@@ -28,7 +29,7 @@ import {
 import { navigateTo, useLoad } from "../parts/state.ts";
 import { AccessPanel, Effects, useAccess } from "./access.tsx";
 import { totalText, useTotals } from "./buckets.tsx";
-import { fetchAudit } from "./history.tsx";
+import { auditVariableOf, fetchAudit, trustWords } from "./history.tsx";
 import { RULE_KINDS, Rules } from "./rules.tsx";
 
 type Props = { readonly bucket: string };
@@ -84,13 +85,22 @@ function BucketAccess({ bucket }: Props): JSX.Element {
   return <AccessPanel loaded={useAccess({ bucket })} actions={button} />;
 }
 
+const bytesOfGib = (text: string): number => Math.round(Number(text) * 2 ** 30);
+
+/** The shortest number of GiB that is saved as these bytes again. */
+function gibText(bytes: number): string {
+  let digits = 0;
+  while (bytesOfGib((bytes / 2 ** 30).toFixed(digits)) !== bytes && digits < 10) digits++;
+  return (bytes / 2 ** 30).toFixed(digits);
+}
+
 function Size({ bucket }: Props): JSX.Element {
   const totals = useTotals(bucket);
   const savedBytes = totals.value?.quotaBytes;
   const save = async (field: FormReader): Promise<void> => {
     const body = {
       bucket,
-      quotaBytes: field("GiB") ? Math.round(Number(field("GiB")) * 2 ** 30) : null,
+      quotaBytes: field("GiB") ? bytesOfGib(field("GiB")) : null,
       ifQuotaBytes: savedBytes,
     };
     // Repeat until the quota is set: the node must first count the bucket's usage, a part with each
@@ -107,7 +117,7 @@ function Size({ bucket }: Props): JSX.Element {
           type="number"
           min="0"
           step="any"
-          defaultValue={savedBytes == null ? "" : String(savedBytes / 2 ** 30)}
+          defaultValue={savedBytes == null ? "" : gibText(savedBytes)}
           hint="Empty for none. Writes beyond it are refused, and nothing is deleted."
         />
       </Dialog>
@@ -180,6 +190,10 @@ function Audit({ bucket }: Props): JSX.Element {
   const loaded = useLoad(() => fetchAudit(bucket).catch(nullIfNotFound));
   const vkey = useLoad(fetchAbout).value?.vkey;
   const begin = (): Promise<unknown> => putSetting(bucket, "cairn-audit");
+  const openHistory = (event: Event): void => {
+    event.preventDefault();
+    navigateTo({ bucket, key: fieldsOf(event.currentTarget as HTMLFormElement)("key") });
+  };
   const start = (
     <Confirm verb="Start audit" title={`Audit ${bucket}`} action={begin}>
       Its objects, and every later change, are committed to the log. This cannot be turned off.
@@ -197,9 +211,22 @@ function Audit({ bucket }: Props): JSX.Element {
         )}
       </Await>
       {loaded.value && vkey && (
-        <Copyable
-          text={`export LOG_VKEY=${shellQuote(vkey)}\nexport AUDIT_ID=${loaded.value.id}`}
-        />
+        <>
+          <Copyable
+            text={`export LOG_VKEY=${shellQuote(vkey)}\nexport ${auditVariableOf(bucket)}=${loaded.value.id}`}
+          />
+          <p>
+            To check the whole bucket, run{" "}
+            <Command
+              line={`cairn s3 audit ${bucket} --deep ${trustWords(bucket, vkey, loaded.value.id)}`}
+            />
+            .
+          </p>
+          <form class="row" onSubmit={openHistory}>
+            <Field label="Path of an object, also a deleted one" name="key" required />
+            <Button label="Show history" type="submit" />
+          </form>
+        </>
       )}
     </Section>
   );

@@ -41,7 +41,7 @@ export function Holders({ kind }: { kind: HolderKind }): JSX.Element {
     </DialogButton>
   );
   return (
-    <Listing {...KINDS[kind]} create={create}>
+    <Listing {...KINDS[kind]} create={create} textOf={({ name }) => name}>
       {(holder) => <Row key={holder.name} kind={kind} holder={holder} />}
     </Listing>
   );

@@ -1,6 +1,7 @@
 /**
  * Types and constants shared by the console's server and its browser script.
  */
+import { utf8 } from "../../base/bytes.ts";
 
 /** The response to the web console's `GET /about`, which needs no credentials. */
 export type ConsoleInfo = {
@@ -25,3 +26,24 @@ export const TYPE_HEADER = "x-cairn-content-type";
 export const ENCODING_HEADER = "x-cairn-content-encoding";
 /** Images that cannot hold a script. */
 export const SAFE_IMAGE_TYPE = /^image\/(png|jpeg|gif|webp|avif|bmp)$/;
+
+/** With `.proof` and a browser's suffix for a running download, this still fits the 255 bytes of a file's name. */
+const NAME_BYTES_MAX = 230;
+
+/** The file name of a key's download. A browser saves it unchanged, so that a command can name it. */
+export function downloadNameOf(key: string): string {
+  const last = key.slice(key.lastIndexOf("/") + 1).normalize("NFC");
+  const chars = [...last.replace(/["*:<>?\\|\p{Cc}\p{Cf}\p{Noncharacter_Code_Point}]/gu, "_")];
+  // The end has the extension, so a long name loses its beginning.
+  let bytes = 0;
+  const cut = chars.findLastIndex((char) => {
+    bytes += utf8(char).length;
+    return bytes > NAME_BYTES_MAX;
+  });
+  return (
+    chars
+      .slice(cut + 1)
+      .join("")
+      .replace(/^[\s.~]+|[\s.~]+$/g, "") || "download"
+  );
+}

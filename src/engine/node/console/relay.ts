@@ -13,7 +13,13 @@ import {
   type S3Response,
   uriEncode,
 } from "../../s3/api/request.ts";
-import { ENCODING_HEADER, SAFE_IMAGE_TYPE, SIGNED_HOST, TYPE_HEADER } from "./about.ts";
+import {
+  downloadNameOf,
+  ENCODING_HEADER,
+  SAFE_IMAGE_TYPE,
+  SIGNED_HOST,
+  TYPE_HEADER,
+} from "./about.ts";
 
 const KEPT_HEADER =
   /^(content-(length|range)|accept-ranges|etag|last-modified|retry-after|x-amz-.*)$/;
@@ -43,7 +49,7 @@ export async function relayS3(
   // policy trusts.
   if (!isLink && !headers.has("authorization"))
     throw new EngineError("NOT_ALLOWED", "the console's port takes only signed requests");
-  const name = path.slice(path.lastIndexOf("/") + 1) + (query.has("cairn-proof") ? ".proof" : "");
+  const name = downloadNameOf(path) + (query.has("cairn-proof") ? ".proof" : "");
   const parameters = [...query].map((pair) => pair.map(uriEncode).join("="));
   const response = await gateway({
     ...relayed,

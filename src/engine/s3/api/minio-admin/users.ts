@@ -8,6 +8,7 @@ import type { AccountAction } from "../access/actions.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import { isoTime } from "../body/xml.ts";
 import { settingDigestOf } from "../buckets/if-setting.ts";
+import { IF_SETTING_HEADER, NO_SETTING } from "../buckets/setting-json.ts";
 import { S3Error } from "../errors.ts";
 import {
   type AdminCall,
@@ -194,6 +195,10 @@ function requireMayChange(admin: AdminCall, old: Ties, wanted: Ties): void {
     refuseIfDenied(admin, "admin:RemoveUserFromGroup");
 }
 
+/** What is created is enabled. So a create does not count as in effect already where its name is disabled. */
+const stateIfNew = ({ call }: AdminCall): { isDisabled?: false } =>
+  call.headers.get(IF_SETTING_HEADER) === NO_SETTING ? { isDisabled: false } : {};
+
 async function saveUser(admin: AdminCall): Promise<void> {
   admin.require("admin:ListUsers");
   const [name, fields] = [admin.parameter("name"), new Fields(await admin.text())];
@@ -203,7 +208,12 @@ async function saveUser(admin: AdminCall): Promise<void> {
   await admin.editUnlessStale(userTarget(name), (directory) => {
     const { policies = [], groups = [] } = directory.find(name)?.identity ?? {};
     requireMayChange(admin, { policies, links: groups }, wanted);
-    directory.setUser(name, { secret, policies: wanted.policies, groups: wanted.links });
+    directory.setUser(name, {
+      ...stateIfNew(admin),
+      secret,
+      policies: wanted.policies,
+      groups: wanted.links,
+    });
   });
 }
 
@@ -214,7 +224,7 @@ async function saveGroup(admin: AdminCall): Promise<void> {
     const [old, members = []] = [directory.groups.get(name), directory.members().get(name)];
     if (old === null) admin.require("admin:AddUserToGroup");
     requireMayChange(admin, { policies: old?.policies ?? [], links: members }, wanted);
-    directory.setGroup(name, { policies: wanted.policies });
+    directory.setGroup(name, { ...stateIfNew(admin), policies: wanted.policies });
     moveMembers(directory, name, members, true);
     moveMembers(directory, name, wanted.links, false);
   });

@@ -65,6 +65,12 @@ function refusalFor(error: unknown): S3Error {
     const words = [error.error, error.error_description].filter(Boolean).join(": ");
     return new S3Error("AccessDenied", `The provider refused the sign-in: ${quoted(words)}.`);
   }
+  const { cause } = error as Error;
+  if (cause instanceof Response && cause.status >= 500)
+    return new S3Error(
+      "IDPCommunicationError",
+      `The provider has failed with HTTP status ${cause.status}. Try again later.`,
+    );
   const why =
     error instanceof oauth.WWWAuthenticateChallengeError
       ? "it does not accept the client's ID and secret, or the access token"
