@@ -31,6 +31,7 @@ const SCRIPT = [
   "s3 key create --name restic --grant ledger:rwl",
   "s3 key create --name restic --parent alice",
   "s3 key create --access-key web-app --secret-key a-long-secret --grant ledger:r",
+  "s3 bucket share ledger --name carol",
   "s3 issuer create corp https://127.0.0.1:1 --audience cairn",
   "s3 role create staff --issuer corp --group staff --policy uploads",
   "token create shop --grant kv:shop/*:rw",
@@ -41,7 +42,7 @@ const SCRIPT = [
 
 test("every create refuses a duplicate with 5, and passes with --ignore-existing", async () => {
   // A backup has a number and no name.
-  const creators = registry.filter(({ name }) => /(?<!backup) (create|clone)$/.test(name));
+  const creators = registry.filter(({ name }) => /(?<!backup) (create|clone|share)$/.test(name));
   expect(creators.filter(({ name }) => !SCRIPT.some((line) => line.startsWith(name)))).toEqual([]);
   const allow = { Effect: "Allow", Action: "s3:PutObject", Resource: "arn:aws:s3:::ledger/*" };
   writeFileSync(
@@ -70,6 +71,41 @@ test("--ignore-existing hides no other conflict", async () => {
   ];
   for (const line of lines)
     expect([line, (await cairn(`${line} --ignore-existing`)).status]).toEqual([line, 5]);
+});
+
+test("--ignore-existing makes no key that a second run could not find", async () => {
+  const keys = await must("s3 key list --json");
+  const lines = [
+    "s3 key create --grant ledger:r",
+    "s3 key create --parent alice",
+    "s3 bucket share ledger",
+  ];
+  for (const line of lines) {
+    const { status, stderr } = await cairn(`${line} --ignore-existing`);
+    expect([line, status, stderr]).toEqual([line, 2, expect.stringContaining("--name NAME")]);
+  }
+  expect(await must("s3 key list --json")).toBe(keys);
+});
+
+test("the holder of a key or of an application's token is told the step that helps", async () => {
+  await using folder = await emptyFolder();
+  const stderrOf = async (line: string, env: Record<string, string>) =>
+    (await shell(line, { folder: folder.path, env })).stderr;
+  const share = JSON.parse(await must("s3 bucket share ledger --json"));
+  const key = { AWS_ACCESS_KEY_ID: share.accessKey, AWS_SECRET_ACCESS_KEY: share.secretKey };
+  const deploy = "cairn s3 sync dist s3://ledger --delete";
+  expect(await stderrOf("cairn s3 list ledger", key)).toContain("set CAIRN_S3_ENDPOINT");
+  expect(await stderrOf("cairn s3 list ledger", {})).not.toContain("CAIRN_S3_ENDPOINT");
+  const unbuilt = await stderrOf(deploy, { ...key, CAIRN_S3_ENDPOINT: share.endpoint });
+  expect(unbuilt).toContain("NOT_FOUND");
+  expect(unbuilt).not.toContain("s3://dist");
+
+  const CAIRN_TOKEN = (await must("token create till --grant kv:till/*:rw")).trim();
+  const { nodes } = JSON.parse(await must("status --json"));
+  const token = { CAIRN_TOKEN, CAIRN_CLUSTER: nodes[0].admin };
+  expect(await stderrOf("cairn kv put other 1", token)).toContain("`cairn whoami` shows");
+  expect(await stderrOf("cairn lock nightly -- true", token)).toContain("kv:NAME/*:rw");
+  expect(await stderrOf("cairn lock till -- true", token)).toBe("");
 });
 
 test("one person gets one key for each bucket, and a revoked key's name is free", async () => {

@@ -126,6 +126,18 @@ const OF_CLIENTS: readonly Mishap[] = [
     works: PUT,
   },
   {
+    name: "an application has its token, but not the authority",
+    cause: `cairn tls ca > ca.pem
+      CAIRN_TOKEN=$(cairn token create shop --grant 'kv:*:rw')
+      cairn logout
+      export CAIRN_TOKEN CAIRN_CLUSTER=https://alpha:7102`,
+    run: PUT,
+    says: /the token is wrong or an application's/,
+    advises: /An application's token also needs CAIRN_CA/,
+    repair: "export CAIRN_CA=$PWD/ca.pem",
+    works: PUT,
+  },
+  {
     name: "an old token is left in the shell",
     cause: "export CAIRN_TOKEN=$(< other-secret)",
     run: PUT,

@@ -10,6 +10,9 @@ export const ignoreExistingOption = {
   description: "succeed if it exists, and leave it as it is",
 } as const;
 
+const NO_SECRET =
+  "its secret is not shown again, so a script saves it with >>, since > empties the file";
+
 /** Returns the name of the thing that a line would create, if that exists. */
 export type FindExisting = (ctx: AnyContext) => Promise<string | null>;
 
@@ -29,7 +32,7 @@ export const ignoringExisting = (spec: CommandSpec, findExisting: FindExisting):
       if (name === null) throw error;
       const text = `${name} exists, and stays as it is`;
       // A script takes the output of such a command for the secret.
-      if (spec.printsSecret && !ctx.json) ctx.logLine(`${text}; its secret is not shown again`);
+      if (spec.printsSecret && !ctx.json) ctx.logLine(`${text}; ${NO_SECRET}`);
       else await ctx.answer({ name, created: false }, text);
     }
   },

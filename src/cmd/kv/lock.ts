@@ -267,6 +267,8 @@ export const lockCommand = command({
   ],
   errors: [...ETCD_ERRORS, "KV_LOCK_LOST", "NOT_FOUND", "BAD_OPTION"],
   hints: {
+    NOT_ALLOWED:
+      "an application's token needs the grant kv:NAME/*:rw for the lock NAME; `cairn whoami` shows its grants",
     TIMEOUT:
       "to wait longer for the lock, raise --wait; `cairn status` shows whether the cluster answers",
   },

@@ -87,8 +87,19 @@ export async function findS3Access(ctx: S3Context): Promise<S3Access> {
   const direct = directAccess(ctx);
   if (direct !== null) return direct;
   const { cluster, options, timeoutMs } = ctx;
-  const gateway = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
-  return { ...gateway, ...givenKey() };
+  const found = await discoverCluster(cluster).catch((error: unknown) => {
+    throw cluster === undefined ? withAdviceForKey(error) : error;
+  });
+  return { ...(await findGateway(found, options.node, timeoutMs)), ...givenKey() };
+}
+
+/** Someone who has a key and no cluster needs an endpoint, and has no token to log in with. */
+function withAdviceForKey(error: unknown): unknown {
+  const lacksCluster = error instanceof EngineError && error.code === "NOT_FOUND";
+  if (!lacksCluster || (givenKey() ?? awsKey()) === null) return error;
+  return new EngineError(error.code, error.message, {
+    hint: "to use the access key of this shell, set CAIRN_S3_ENDPOINT, such as https://HOST:7105, and CAIRN_CA to the file of the cluster's authority; with a token, run `cairn login HOST`",
+  });
 }
 
 /** Opens an S3 client. It signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */

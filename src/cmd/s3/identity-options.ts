@@ -9,7 +9,8 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { readText, type SizeLimit } from "../../engine/os/read-whole.ts";
 import type { Declaration, DeclarationMode } from "../../engine/s3/identity/declaration.ts";
 import { ignoringExisting } from "../cli/ignore-existing.ts";
-import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { Refusal } from "../cli/refusal.ts";
+import { type AnyContext, type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
 
 const SECRET_FILE_LIMIT: SizeLimit = { of: "a secret", bytesMax: 1_024 };
@@ -162,6 +163,17 @@ export const secondKeyError = ({ accessKey, name }: ReceivedKey): EngineError =>
       hint: `choose another name, or give that key a new secret with \`cairn s3 key update ${shellQuote(accessKey)} --new-secret\``,
     },
   );
+
+/** A key without a name is never found again, so each run of a script would make another. */
+export function requireNameToIgnore({
+  options,
+  words,
+}: Pick<AnyContext, "options" | "words">): void {
+  if (options["ignore-existing"] === true && !options["name"])
+    throw new Refusal("USAGE", "--ignore-existing finds a key by its name, and this one has none", [
+      [...words, "--name", "NAME"],
+    ]);
+}
 
 export function mustChange<T extends object>(change: T): T {
   if (Object.values(change).some((value) => value !== undefined)) return change;

@@ -27,6 +27,7 @@ import {
   IDENTITY_ERRORS,
   isDisabledBy,
   namesText,
+  requireNameToIgnore,
   secondKeyError,
   secretFrom,
   secretOptions,
@@ -143,6 +144,7 @@ const keyMaker = command({
     if (accessKey === undefined && (given ?? file) !== undefined)
       throw new EngineError("USAGE", "a secret needs its --access-key");
     const secretKey = accessKey === undefined ? undefined : await takenOverSecret(ctx.options);
+    if (accessKey === undefined) requireNameToIgnore(ctx);
     const { parent, policy, expires } = ctx.options;
     if (parent === undefined && policy !== undefined)
       throw new EngineError("USAGE", "--policy is for a service account: give its --parent");

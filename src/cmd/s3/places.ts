@@ -123,6 +123,9 @@ export async function readPlaces(typed: TypedPlaces, reading: Reading): Promise<
       [corrected(typed, { [side]: `./${word}` }), asBucket],
     );
   if (reading.takesBare) return inBuckets(typed);
+  // A key for one bucket is denied every other name, which shows no bucket.
+  if ((await hasBucket(await reading.client(), splitObjectPath(word).bucket)) === null)
+    return usual;
   throw new Refusal("NOT_FOUND", `${quoteIfUnsafe(word)} is no local file or directory`, [
     asBucket,
   ]);

@@ -4,6 +4,7 @@
  */
 
 import { randomBytes } from "node:crypto";
+import type { ReceivedKey } from "../../engine/admin/key-state.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
@@ -17,9 +18,10 @@ import {
   settingsScript,
 } from "../../engine/s3/api/client-settings.ts";
 import { sharedKeyIdOf } from "../../engine/s3/metadata/bucket-shares.ts";
-import { command } from "../cli/spec.ts";
+import { ignoringExisting } from "../cli/ignore-existing.ts";
+import { type AnyContext, command } from "../cli/spec.ts";
 import { nodeOption, parseHttpUrl, S3_ERRORS, splitObjectPath } from "./address.ts";
-import { fetchLastingKeys, secondKeyError } from "./identity-options.ts";
+import { fetchLastingKeys, requireNameToIgnore, secondKeyError } from "./identity-options.ts";
 
 function scriptOf(bucket: string, settings: ClientSettings): string {
   const { url, accessKey, secretKey, authority } = settings;
@@ -37,12 +39,25 @@ ${own.join("\n")}
 ${settingsScript(settings)}`;
 }
 
-export const bucketShare = command({
+type ShareContext = Pick<AnyContext, "cluster" | "timeoutMs" | "options">;
+
+const grantOf = (bucket: string, { options }: ShareContext): string =>
+  `${bucket}:${options["read-only"] ? "rl" : "rwld"}`;
+
+/** The key with which the same person has the same access already. */
+async function findShare(bucket: string, ctx: ShareContext): Promise<ReceivedKey | undefined> {
+  const { name } = ctx.options;
+  return (name ? await fetchLastingKeys(ctx) : []).find(
+    (key) => key.name === name && key.grants.join() === grantOf(bucket, ctx),
+  );
+}
+
+const sharer = command({
   name: "s3 bucket share",
   printsSecret: true,
   summary: "Give someone a key for one bucket, with the endpoint and the authority",
   details:
-    "It prints a file for the shell, with which aws, boto3, mc, rclone, restic and cairn itself work without a token. The key may read, write, list and delete objects, but not configure or delete the bucket. It ends when the bucket is deleted. Each run makes a new key, which `cairn s3 key delete KEY` revokes.",
+    "It prints a file for the shell, with which aws, boto3, mc, rclone, restic and cairn itself work without a token. The key may read, write, list and delete objects, but not configure or delete the bucket. It ends when the bucket is deleted. A name gets one such key, which `cairn s3 key delete KEY` revokes.",
   args: [{ name: "bucket", description: "the bucket's name" }],
   options: [
     { name: "name", type: "string", value: "TEXT", description: "who gets the key" },
@@ -66,6 +81,7 @@ export const bucketShare = command({
       throw new EngineError("USAGE", "only a whole bucket is shared this way", {
         hint: "`cairn s3 presign BUCKET/KEY` shares one object, and `cairn s3 key create --grant 'BUCKET/PREFIX*:rl'` a prefix",
       });
+    requireNameToIgnore(ctx);
     const { endpoint, name, node } = ctx.options;
     const given = endpoint === undefined ? null : parseHttpUrl("--endpoint", endpoint).origin;
     const cluster = await discoverCluster(ctx.cluster);
@@ -74,10 +90,8 @@ export const bucketShare = command({
     const url = given ?? (await gateway.usableUrl()) ?? gateway.innerUrl;
     await cluster.trust.lookUpAuthority();
     const authority = (url.startsWith("https:") && (await cluster.trust.clientTls()).ca) || null;
-    const grants = [`${bucket}:${ctx.options["read-only"] ? "rl" : "rwld"}`];
-    const namesake = (name ? await fetchLastingKeys(ctx) : []).find(
-      (each) => each.name === name && each.grants.join() === grants.join(),
-    );
+    const grants = [grantOf(bucket, ctx)];
+    const namesake = await findShare(bucket, ctx);
     if (namesake !== undefined) throw secondKeyError(namesake);
     const made = makeCredentials(new Uint8Array(randomBytes(KEY_RANDOM_BYTES)));
     const credentials = { ...made, accessKey: sharedKeyIdOf(made.accessKey) };
@@ -95,4 +109,9 @@ export const bucketShare = command({
     if (isLoopback(new URL(url).hostname.replace(/^\[|\]$/g, "")))
       ctx.logLine("that address works only on this machine; --endpoint names another");
   },
+});
+
+export const bucketShare = ignoringExisting(sharer, async (ctx) => {
+  const { bucket } = splitObjectPath(String(ctx.args["bucket"]));
+  return (await findShare(bucket, ctx))?.accessKey ?? null;
 });

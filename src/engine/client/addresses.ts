@@ -54,7 +54,7 @@ export async function clusterFromAddresses(text: string, trust: Trust) {
   return {
     access: lookup === null ? undefined : { ...trust.access, lookup },
     hints: {
-      token: `set CAIRN_TOKEN to a token of this cluster (a node has it in /etc/cairn/secret), or save one with \`cairn login ${nodes[0]?.id}\``,
+      token: `set CAIRN_TOKEN to a token of this cluster (a node has it in /etc/cairn/secret), or save one with \`cairn login ${nodes[0]?.id}\`. An application's token also needs CAIRN_CA, the file that \`cairn tls ca\` prints for the administrator`,
       authority: `run \`cairn login ${nodes[0]?.id}\`, for which a cluster with --tls auto proves its authority by its token; for another authority, set CAIRN_CA to its PEM file`,
     },
     name: nodes.map(({ admin }) => admin).join(","), // the text may hold a token

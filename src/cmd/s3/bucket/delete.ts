@@ -104,6 +104,10 @@ export const bucketDelete = command({
     ...accessOptions,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT", "NEEDS_ANSWER"],
+  hints: {
+    S3_CONFLICT:
+      "`cairn s3 list BUCKET --versions` shows what is there; --force deletes its objects first, or --versions if it has versioning",
+  },
   examples: ["cairn s3 bucket delete docs", "cairn s3 bucket delete docs-monday --versions --yes"],
   async run(ctx) {
     const bucket = parseBucketArg(ctx.args.bucket);

@@ -84,7 +84,9 @@ function mustBeGranted({ method, target }: HttpRequest, key: Uint8Array, caller:
   const use = method === "GET" || method === "HEAD" ? "read" : "write";
   if (mayAccess(caller, span, use)) return;
   const what = `${key.length > 0 ? "the key" : "the prefix"} ${keyText(span.key)}`;
-  throw new EngineError("NOT_ALLOWED", `the token ${caller.name} may not ${use} ${what}`);
+  throw new EngineError("NOT_ALLOWED", `the token ${caller.name} may not ${use} ${what}`, {
+    hint: "`cairn whoami` shows this token's grants; use a key or a prefix that they cover, or another token",
+  });
 }
 
 type Put = (body: RequestOf<"kv.put">) => Promise<Answer>;
