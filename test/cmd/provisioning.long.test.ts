@@ -103,7 +103,7 @@ test("the holder of a key or of an application's token is told the step that hel
   const CAIRN_TOKEN = (await must("token create till --grant kv:till/*:rw")).trim();
   const { nodes } = JSON.parse(await must("status --json"));
   const token = { CAIRN_TOKEN, CAIRN_CLUSTER: nodes[0].admin };
-  expect(await stderrOf("cairn kv put other 1", token)).toContain("`cairn whoami` shows");
+  expect(await stderrOf("cairn kv put other 1", token)).toContain("`cairn token list`");
   expect(await stderrOf("cairn lock nightly -- true", token)).toContain("kv:NAME/*:rw");
   expect(await stderrOf("cairn lock till -- true", token)).toBe("");
 });

@@ -268,7 +268,7 @@ export const lockCommand = command({
   errors: [...ETCD_ERRORS, "KV_LOCK_LOST", "NOT_FOUND", "BAD_OPTION"],
   hints: {
     NOT_ALLOWED:
-      "an application's token needs the grant kv:NAME/*:rw for the lock NAME; `cairn whoami` shows its grants",
+      "an application's token needs the grant kv:NAME/*:rw for the lock NAME; with the admin token, `cairn token list` shows the grants",
     TIMEOUT:
       "to wait longer for the lock, raise --wait; `cairn status` shows whether the cluster answers",
   },

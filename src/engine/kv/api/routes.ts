@@ -85,7 +85,7 @@ function mustBeGranted({ method, target }: HttpRequest, key: Uint8Array, caller:
   if (mayAccess(caller, span, use)) return;
   const what = `${key.length > 0 ? "the key" : "the prefix"} ${keyText(span.key)}`;
   throw new EngineError("NOT_ALLOWED", `the token ${caller.name} may not ${use} ${what}`, {
-    hint: "`cairn whoami` shows this token's grants; use a key or a prefix that they cover, or another token",
+    hint: "use a key or a prefix that its grants cover, or another token; with the admin token, `cairn token list` shows the grants",
   });
 }
 
