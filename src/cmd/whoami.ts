@@ -10,7 +10,7 @@ import { type ClientCluster, type ClientNode, resolveCluster } from "../engine/c
 import { type S3Access, S3Client } from "../engine/client/s3.ts";
 import { appTokenName } from "../engine/kv/etcd/access.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../engine/operations/round-robin.ts";
-import { type Grant, grantText } from "../engine/s3/api/auth/keys.ts";
+import { type Grant, grantText } from "../engine/s3/policy/keys.ts";
 import { type AnyContext, command } from "./cli/spec.ts";
 import { formatTable } from "./cli/table.ts";
 import { directAccess, givenKey } from "./s3/address.ts";

@@ -10,16 +10,6 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { rowKeys as kvKeys, type Token, tokenRow } from "../../src/engine/kv/schema.ts";
 import { random } from "../../src/engine/os/random.ts";
 import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
-import { parsePolicy } from "../../src/engine/s3/api/access/policy.ts";
-import {
-  accessBlocksOf,
-  bucketAclOf,
-  objectAclOf,
-  ownershipOf,
-  policyTextOf,
-} from "../../src/engine/s3/api/access/settings.ts";
-import { grantsAllow, Keyring, parseGrant } from "../../src/engine/s3/api/auth/keys.ts";
-import { policyTextNamed } from "../../src/engine/s3/api/auth/web-identity.ts";
 import { Directory } from "../../src/engine/s3/identity/directory.ts";
 import {
   deleteIssuer,
@@ -37,6 +27,16 @@ import {
   rowKeys,
   type SettingName,
 } from "../../src/engine/s3/metadata/schema.ts";
+import { grantsAllow, Keyring, parseGrant } from "../../src/engine/s3/policy/keys.ts";
+import { parsePolicy } from "../../src/engine/s3/policy/policy.ts";
+import {
+  accessBlocksOf,
+  bucketAclOf,
+  objectAclOf,
+  ownershipOf,
+  policyTextOf,
+} from "../../src/engine/s3/policy/settings.ts";
+import { policyTextNamed } from "../../src/engine/s3/policy/web-identity.ts";
 import { inBucket, Master } from "../s3/master.ts";
 import { backupOf, SECRET } from "./log-bench.ts";
 

@@ -2,13 +2,13 @@
 import { expect, test } from "bun:test";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { type HttpHead, parseHead } from "../../src/engine/http/head.ts";
+import { headerValue } from "../../src/engine/s3/protocol/request.ts";
 import {
   canonicalRequest,
   hmacHex,
   signingKey,
   stringToSign,
-} from "../../src/engine/s3/api/auth/sigv4.ts";
-import { headerValue } from "../../src/engine/s3/api/request.ts";
+} from "../../src/engine/s3/protocol/sigv4.ts";
 
 const NAME = "x-amz-meta-title";
 

@@ -10,9 +10,9 @@ import { jsonAnswer } from "../../src/engine/http/types.ts";
 import { answerConsole } from "../../src/engine/node/console/answer.ts";
 import { ClientPorts } from "../../src/engine/node/http/client-ports.ts";
 import { parseSignature, verifyV4 } from "../../src/engine/s3/api/auth/auth.ts";
-import { signingKey } from "../../src/engine/s3/api/auth/sigv4.ts";
-import type { ReadPlan, ResponseHead } from "../../src/engine/s3/api/data/plans.ts";
-import { parseTarget, type S3Request } from "../../src/engine/s3/api/request.ts";
+import type { ReadPlan, ResponseHead } from "../../src/engine/s3/protocol/plans.ts";
+import { parseTarget, type S3Request } from "../../src/engine/s3/protocol/request.ts";
+import { signingKey } from "../../src/engine/s3/protocol/sigv4.ts";
 
 const NOW_MS = Date.UTC(2030, 0, 31);
 const KEYS = { accessKey: "key", secretKey: "sécret ".repeat(12) };

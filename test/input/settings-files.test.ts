@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { rulesToXml } from "../../src/cmd/s3/settings.ts";
 import { tokensInFile } from "../../src/engine/config/security-config.ts";
-import { parsePolicy } from "../../src/engine/s3/api/access/policy.ts";
+import { parsePolicy } from "../../src/engine/s3/policy/policy.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 
 const lifecycle = (rule: unknown): string =>

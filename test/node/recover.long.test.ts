@@ -18,7 +18,11 @@ import {
 import { CLOCK_VERSIONS_FROM } from "../../src/engine/paxos/cluster/version-jump.ts";
 import { paxosEntry, putAccepted } from "../../src/engine/paxos/records.ts";
 import { storedView } from "../../src/engine/paxos/services/view.ts";
-import { changesFrom, currentSubscriber, subscribersIn } from "../../src/engine/s3/feed/read.ts";
+import {
+  changesFrom,
+  currentSubscriber,
+  subscribersIn,
+} from "../../src/engine/s3/metadata/feed/read.ts";
 import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { versionOf } from "../../src/engine/s3/metadata/schema.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";

@@ -4,7 +4,7 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
-import { secretIdOf } from "../../src/engine/s3/api/auth/keys.ts";
+import { secretIdOf } from "../../src/engine/s3/policy/keys.ts";
 import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { adminNodeOf } from "../../src/engine/sim/operations/admin-transport.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";

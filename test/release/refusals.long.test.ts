@@ -9,7 +9,7 @@ import { type Admitter, admitApplicant } from "../../src/engine/operations/join/
 import type { ClusterMap } from "../../src/engine/paxos/cluster/cluster-map.ts";
 import { FLOOR_FORMAT, RELEASE_FORMAT } from "../../src/engine/paxos/cluster/finalized.ts";
 import { Founder } from "../../src/engine/paxos/cluster/founding.ts";
-import { BUCKET_HEADER, HISTORY_HEADER } from "../../src/engine/s3/feed/copies.ts";
+import { BUCKET_HEADER, HISTORY_HEADER } from "../../src/engine/s3/metadata/feed/copies.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { type Export, Handshake } from "../../src/engine/volume/nbd/handshake.ts";
 import { publicKeysOf } from "../../src/engine/wire/identity.ts";

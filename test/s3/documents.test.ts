@@ -3,13 +3,13 @@ import { expect, test } from "bun:test";
 import { BlockList } from "node:net";
 import * as fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { addressRange, wildcard } from "../../src/engine/s3/api/access/patterns.ts";
+import { element, leaf, parseXml } from "../../src/engine/s3/api/body/xml.ts";
+import { addressRange, wildcard } from "../../src/engine/s3/policy/patterns.ts";
 import {
   isPublicPolicy,
   parsePolicy,
   rejectNoOpActions,
-} from "../../src/engine/s3/api/access/policy.ts";
-import { element, leaf, parseXml } from "../../src/engine/s3/api/body/xml.ts";
+} from "../../src/engine/s3/policy/policy.ts";
 
 const BASE = {
   Effect: "Allow",

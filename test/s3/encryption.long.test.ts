@@ -6,10 +6,10 @@ import { join } from "node:path";
 import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
 import { joinBytes } from "../../src/engine/base/bytes.ts";
 import type { S3Call } from "../../src/engine/s3/api/call.ts";
-import { Decryptor, Encryptor } from "../../src/engine/s3/api/data/cipher.ts";
 import { dataKeyOf, newDataKey, wrapDataKey } from "../../src/engine/s3/api/data/encryption.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/s3/metadata/segments.ts";
+import { Decryptor, Encryptor } from "../../src/engine/s3/protocol/cipher.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { ACLS_ON, md5, outcomeOf, randomBytes, sdkAt, sendRaw, signRaw } from "./cluster.ts";
 

@@ -15,7 +15,6 @@ import { toPromise } from "../../src/engine/host/task.ts";
 import { termsAfter } from "../../src/engine/log/merge/promotion/follow.ts";
 import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
 import { storedView } from "../../src/engine/paxos/services/view.ts";
-import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { dataOf, isIntact, makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { readManifestParts } from "../../src/engine/s3/chunks/transfer/reader.ts";
 import { lifecycleOf } from "../../src/engine/s3/metadata/lifecycle.ts";
@@ -29,6 +28,7 @@ import {
   versionOf,
 } from "../../src/engine/s3/metadata/schema.ts";
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";
+import { Keyring } from "../../src/engine/s3/policy/keys.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { openChunks } from "./disk-chunks.ts";
 

@@ -1,13 +1,13 @@
 /** The guards of MinIO's extensions, on rows in memory. `minio-extensions` tests them on a real node. */
 import { expect, test } from "bun:test";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
-import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { listBucket } from "../../src/engine/s3/api/buckets/list.ts";
 import { ANONYMOUS, findBucket, S3Call } from "../../src/engine/s3/api/call.ts";
 import { forcedDeletions, isForced } from "../../src/engine/s3/api/objects/forced-delete.ts";
-import { parseTarget } from "../../src/engine/s3/api/request.ts";
-import { refuseUnsupported } from "../../src/engine/s3/api/unsupported.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { Keyring } from "../../src/engine/s3/policy/keys.ts";
+import { parseTarget } from "../../src/engine/s3/protocol/request.ts";
+import { refuseUnsupported } from "../../src/engine/s3/protocol/unsupported.ts";
 import { inBucket, Master } from "./master.ts";
 
 const FORCE = new Map([["x-minio-force-delete", "true"]]);

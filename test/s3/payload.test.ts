@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, test } from "bun:test";
 import * as fc from "fast-check";
 import { joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
-import { signingKey } from "../../src/engine/s3/api/auth/sigv4.ts";
+import { ChunkedBody } from "../../src/engine/s3/api/body/chunked.ts";
 import {
   ALGORITHM_NAMES,
   type Algorithm,
@@ -9,8 +9,8 @@ import {
   hasherOf,
   isCrc,
   loadChecksums,
-} from "../../src/engine/s3/api/body/checksums.ts";
-import { ChunkedBody } from "../../src/engine/s3/api/body/chunked.ts";
+} from "../../src/engine/s3/protocol/checksums.ts";
+import { signingKey } from "../../src/engine/s3/protocol/sigv4.ts";
 
 beforeAll(loadChecksums);
 

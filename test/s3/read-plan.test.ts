@@ -1,8 +1,8 @@
 /** A read over many parts leaves most of its spans to the lane. */
 import { expect, test } from "bun:test";
-import { allSpansOf, isSmallRead, planRead } from "../../src/engine/s3/api/data/plans.ts";
 import { chunkSpans } from "../../src/engine/s3/chunks/transfer/reader.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
+import { allSpansOf, isSmallRead, planRead } from "../../src/engine/s3/protocol/plans.ts";
 
 const parts = PartList.of(
   Array.from({ length: 200 }, (_, at) => ({

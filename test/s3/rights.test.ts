@@ -6,7 +6,6 @@ import { Future, immediateTask } from "../../src/engine/host/task.ts";
 import { fetchAgreedTime, policyNeedsTime } from "../../src/engine/s3/api/access/context.ts";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
 import { parseSignature } from "../../src/engine/s3/api/auth/auth.ts";
-import { Keyring, parseGrant } from "../../src/engine/s3/api/auth/keys.ts";
 import {
   ANONYMOUS,
   findBucket,
@@ -18,10 +17,11 @@ import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.
 import { putObject } from "../../src/engine/s3/api/objects/copy.ts";
 import { postObject } from "../../src/engine/s3/api/objects/post.ts";
 import { getUsage } from "../../src/engine/s3/api/own-operations.ts";
-import { parseTarget, type S3Request } from "../../src/engine/s3/api/request.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
 import { findVersion } from "../../src/engine/s3/metadata/objects.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { Keyring, parseGrant } from "../../src/engine/s3/policy/keys.ts";
+import { parseTarget, type S3Request } from "../../src/engine/s3/protocol/request.ts";
 import { inBucket, Master, PLAIN } from "./master.ts";
 
 const requestOf = (method: string, target: string, headers = {}): S3Request => ({

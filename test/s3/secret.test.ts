@@ -5,8 +5,6 @@
 import { expect, test } from "bun:test";
 import fixture from "../../fixtures/formats/s3-v3-secret/row.json";
 import { futureOf, toPromise } from "../../src/engine/host/task.ts";
-import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/s3/api/auth/keys.ts";
-import { seal } from "../../src/engine/s3/api/data/cipher.ts";
 import { reseal } from "../../src/engine/s3/api/data/reseal.ts";
 import {
   decryptOwnSecret,
@@ -16,6 +14,8 @@ import {
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { objectRow, rowKeys, secretRow } from "../../src/engine/s3/metadata/schema.ts";
+import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/s3/policy/keys.ts";
+import { seal } from "../../src/engine/s3/protocol/cipher.ts";
 import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { randomBytes } from "./cluster.ts";
 import { inBucket, Master, MEMBERS } from "./master.ts";

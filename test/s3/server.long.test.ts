@@ -6,7 +6,7 @@ import { Backlog, newSharedBacklog } from "../../src/engine/node/s3/backlog.ts";
 import type { ClientResponse } from "../../src/engine/node/s3/connection.ts";
 import { S3_LIMITS, type S3Limits } from "../../src/engine/node/s3/connection.ts";
 import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
-import { S3Error } from "../../src/engine/s3/api/errors.ts";
+import { S3Error } from "../../src/engine/s3/protocol/errors.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { listenS3, readBody, roomyBacklog } from "./port.ts";
 

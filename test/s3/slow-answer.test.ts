@@ -8,11 +8,11 @@ import { S3Client } from "../../src/engine/client/s3.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import { S3_LIMITS } from "../../src/engine/node/s3/connection.ts";
 import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
-import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
 import type { S3Command } from "../../src/engine/s3/metadata/commands.ts";
 import { uploadIdOf } from "../../src/engine/s3/metadata/format.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { Keyring } from "../../src/engine/s3/policy/keys.ts";
 import { Master, PLAIN } from "./master.ts";
 import { listenS3 } from "./port.ts";
 

@@ -52,7 +52,7 @@ const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "node:fs/promises", "bu
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|config|node)\//,
-  "hash-wasm": /^src\/engine\/(s3\/api|console)\//,
+  "hash-wasm": /^src\/engine\/(s3\/protocol|console)\//,
   jose: /^src\/engine\/s3\/api\/sign-in\//,
   oauth4webapi: /^src\/engine\/s3\/api\/sign-in\//,
   protobufjs: /^src\/engine\/(kv\/etcd|csi)\//,

@@ -8,13 +8,13 @@ import { mkdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { replaceFile } from "../../engine/os/replace-file.ts";
 import { stateFolder } from "../../engine/os/state-folder.ts";
-import { REGION } from "../../engine/s3/api/auth/keys.ts";
 import {
   botocoreFiles,
   endpointVariables,
   folderNameOf,
   SESSION_VARIABLES,
 } from "../../engine/s3/api/client-settings.ts";
+import { REGION } from "../../engine/s3/policy/keys.ts";
 
 /** The endpoint if the cluster has none that can be reached. RFC 6761 says that it never resolves. */
 export const NO_ENDPOINT = "http://no-s3-endpoint.invalid";

@@ -208,7 +208,7 @@ type S3Access = { readonly accessKey: string; readonly secretKey: string; readon
 /** Returns the S3 root key. A cluster from a release without S3 gets its secret here. */
 async function rootKeyOf({ nodes }: Cluster): Promise<S3Access | null> {
   const { shareSecret } = await import("../../engine/config/cluster-secret.ts");
-  const { REGION, rootCredentials } = await import("../../engine/s3/api/auth/keys.ts");
+  const { REGION, rootCredentials } = await import("../../engine/s3/policy/keys.ts");
   const secret = shareSecret(nodes.map(({ dir }) => dir));
   return secret === undefined ? null : { ...rootCredentials(secret), region: REGION };
 }

@@ -7,7 +7,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { type S3Access, S3Client } from "../../engine/client/s3.ts";
-import { isAccessKey, REGION, type S3Credentials } from "../../engine/s3/api/auth/keys.ts";
+import { isAccessKey, REGION, type S3Credentials } from "../../engine/s3/policy/keys.ts";
 import type { AnyContext, Context } from "../cli/spec.ts";
 
 export const S3_ERRORS = ["NOT_FOUND", "S3_DENIED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;

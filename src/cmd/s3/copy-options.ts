@@ -11,7 +11,7 @@ import {
   nameFilterOf,
 } from "../../engine/client/copier/filter.ts";
 import { statOrNull } from "../../engine/client/copier/walk.ts";
-import { headerValue } from "../../engine/s3/api/request.ts";
+import { headerValue } from "../../engine/s3/protocol/request.ts";
 import { Refusal } from "../cli/refusal.ts";
 import type { AnyContext, Context, OptionSpec } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";

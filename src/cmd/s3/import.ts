@@ -12,7 +12,7 @@ import { withRetries } from "../../engine/client/retry.ts";
 import { attempt, type ImportJob } from "../../engine/client/s3-import/job.ts";
 import { recordsIn, withoutWrites } from "../../engine/client/s3-import/record.ts";
 import { originsOf } from "../../engine/client/s3-import/source.ts";
-import { S3Error } from "../../engine/s3/api/errors.ts";
+import { S3Error } from "../../engine/s3/protocol/errors.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { retryPolicyOf, slowWorkReporter } from "../cli/long-work.ts";
 import { command } from "../cli/spec.ts";

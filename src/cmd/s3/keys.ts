@@ -13,7 +13,7 @@ import {
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/api/auth/keys.ts";
+import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/policy/keys.ts";
 import { ignoringExisting } from "../cli/ignore-existing.ts";
 import { makeStdoutPrivate } from "../cli/out.ts";
 import { Refusal } from "../cli/refusal.ts";

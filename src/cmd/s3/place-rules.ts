@@ -8,9 +8,9 @@ import { listVersions } from "../../engine/client/copier/listing.ts";
 import { HttpRefusal } from "../../engine/client/retry.ts";
 import type { S3Client, S3ClientRequest } from "../../engine/client/s3.ts";
 import { settingDigestOf } from "../../engine/s3/api/buckets/if-setting.ts";
-import { checkPlace, placePrefixOf } from "../../engine/s3/api/buckets/place.ts";
 import type { Rule } from "../../engine/s3/api/buckets/rule-words.ts";
 import { IF_SETTING_HEADER } from "../../engine/s3/api/buckets/setting-json.ts";
+import { checkPlace, placePrefixOf } from "../../engine/s3/policy/place.ts";
 import { quoteIfUnsafe, splitObjectPath } from "./address.ts";
 
 const EDIT_ATTEMPTS_MAX = 8;

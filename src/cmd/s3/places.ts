@@ -7,7 +7,7 @@ import type { BucketPrefix } from "../../engine/client/copier/bucket.ts";
 import { statOrNull } from "../../engine/client/copier/walk.ts";
 import { OtherStore } from "../../engine/client/other-store.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
-import { folderPrefixOf } from "../../engine/s3/api/buckets/place.ts";
+import { folderPrefixOf } from "../../engine/s3/policy/place.ts";
 import { type CommandWords, Refusal } from "../cli/refusal.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoteIfUnsafe, splitObjectPath } from "./address.ts";

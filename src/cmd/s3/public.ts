@@ -6,7 +6,6 @@ import { decodeText, shellQuote } from "../../engine/base/text.ts";
 import type { BucketPrefix } from "../../engine/client/copier/bucket.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import { UNKNOWN_KEYS_HEADER } from "../../engine/s3/api/access/policy-operations.ts";
-import { ACLS_ON, asksForAcls } from "../../engine/s3/api/access/settings.ts";
 import { element, leaf } from "../../engine/s3/api/body/xml.ts";
 import { listOf, type Rule, statementText } from "../../engine/s3/api/buckets/rule-words.ts";
 import {
@@ -17,6 +16,7 @@ import {
   withPublicReading,
 } from "../../engine/s3/api/buckets/simple-rules.ts";
 import { type AccessAnswer, reasonText, rowsOf } from "../../engine/s3/api/survey/answer.ts";
+import { ACLS_ON, asksForAcls } from "../../engine/s3/policy/settings.ts";
 import { command } from "../cli/spec.ts";
 import { askAccess } from "./access.ts";
 import {

@@ -13,7 +13,7 @@ import { parseXml, type XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
 import { jsonToXml, xmlToJson } from "../../engine/s3/api/buckets/setting-json.ts";
 import { checkOrigin } from "../../engine/s3/api/buckets/simple-rules.ts";
-import { S3Error } from "../../engine/s3/api/errors.ts";
+import { S3Error } from "../../engine/s3/protocol/errors.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import {
   accessOptions,

@@ -11,13 +11,13 @@ import { discoverCluster } from "../../engine/client/discover.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { S3Client } from "../../engine/client/s3.ts";
 import { isLoopback } from "../../engine/os/endpoint.ts";
-import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/api/auth/keys.ts";
 import {
   type ClientSettings,
   exportLines,
   settingsScript,
 } from "../../engine/s3/api/client-settings.ts";
 import { sharedKeyIdOf } from "../../engine/s3/metadata/bucket-shares.ts";
+import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/policy/keys.ts";
 import { ignoringExisting } from "../cli/ignore-existing.ts";
 import { type AnyContext, command } from "../cli/spec.ts";
 import { nodeOption, parseHttpUrl, S3_ERRORS, splitObjectPath } from "./address.ts";

@@ -35,7 +35,7 @@ import { addToOverlay, emptyOverlay, overlayOps } from "../paxos/services/overla
 import { evaluate, formatOps } from "../paxos/services/services.ts";
 import { lookUpRow, overlaid, storedView, type View } from "../paxos/services/view.ts";
 import { trimVersions } from "../paxos/trim.ts";
-import { markRestore } from "../s3/feed/write.ts";
+import { markRestore } from "../s3/metadata/feed/write.ts";
 import { S3Rows } from "../s3/metadata/rows.ts";
 import { gcHoldRow, rowKeys } from "../s3/metadata/schema.ts";
 import { s3Service } from "../s3/metadata/service.ts";

@@ -7,7 +7,7 @@ import { equalBytes } from "../base/bytes.ts";
 import { type PutOp, streamRowBatches } from "../client/store-rows.ts";
 import { findUnfinished, UNFINISHED_ROWS, type UnfinishedWork } from "../health/unfinished.ts";
 import { registerRecord } from "../paxos/services/register.ts";
-import { feedRow, type Subscriber, subscriberRow } from "../s3/feed/schema.ts";
+import { feedRow, type Subscriber, subscriberRow } from "../s3/metadata/feed/schema.ts";
 import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";

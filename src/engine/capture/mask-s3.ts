@@ -6,7 +6,7 @@
  */
 import { concatBytes, fromUtf8, lenientText, u64be, utf8 } from "../base/bytes.ts";
 import { publicKeyOf } from "../base/ed25519.ts";
-import { parseRecord, recordText } from "../s3/audit/record.ts";
+import { parseRecord, recordText } from "../s3/metadata/audit/record.ts";
 import type { LifecycleRule } from "../s3/metadata/lifecycle.ts";
 import { manifestRow, PartList } from "../s3/metadata/manifest.ts";
 import { KEY_SPLIT_BYTES } from "../s3/metadata/rows.ts";

@@ -13,7 +13,7 @@ import { MISSING_INTERMEDIATE } from "../calls/request-failures.ts";
 import type { S3Access } from "../config/publish-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import type { XmlElement } from "../s3/api/body/xml.ts";
-import { S3Error } from "../s3/api/errors.ts";
+import { S3Error } from "../s3/protocol/errors.ts";
 import { HttpRefusal, isTransient } from "./retry.ts";
 import { S3Client, type S3ClientRequest } from "./s3.ts";
 import { S3Refusal } from "./s3-refusal.ts";

@@ -7,7 +7,7 @@ import { lenientText } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import { pause } from "../os/pause.ts";
-import type { S3RefusalReason } from "../s3/api/errors.ts";
+import type { S3RefusalReason } from "../s3/protocol/errors.ts";
 
 const FIRST_WAIT_MS = 100;
 const USUAL_WAIT_MS_MAX = 2_000;

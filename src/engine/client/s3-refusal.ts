@@ -9,7 +9,7 @@ import { escapeLine } from "../base/text.ts";
 import { retryAfterMsOf } from "../calls/http-answer.ts";
 import { clockGapText, WRONG_CLOCK_HINT } from "../calls/request-failures.ts";
 import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
-import { leaderError, reasonOfRefusal, type S3RefusalReason } from "../s3/api/errors.ts";
+import { leaderError, reasonOfRefusal, type S3RefusalReason } from "../s3/protocol/errors.ts";
 import { HttpRefusal } from "./retry.ts";
 
 const TEXT_LENGTH_MAX = 300;

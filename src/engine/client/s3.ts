@@ -11,7 +11,10 @@ import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { Trust } from "../calls/client-trust.ts";
 import { requestFailure, tlsTrustError } from "../calls/request-failures.ts";
-import type { S3Credentials } from "../s3/api/auth/keys.ts";
+import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
+import type { S3Credentials } from "../s3/policy/keys.ts";
+import type { Signer } from "../s3/protocol/plans.ts";
+import { encodePath } from "../s3/protocol/request.ts";
 import {
   ALGORITHM,
   amzTime,
@@ -24,10 +27,7 @@ import {
   signingKey,
   stringToSign,
   UNSIGNED_PAYLOAD,
-} from "../s3/api/auth/sigv4.ts";
-import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
-import type { Signer } from "../s3/api/data/plans.ts";
-import { encodePath } from "../s3/api/request.ts";
+} from "../s3/protocol/sigv4.ts";
 import { HttpRefusal, isTransient } from "./retry.ts";
 import { S3Refusal } from "./s3-refusal.ts";
 

@@ -10,8 +10,8 @@ import { endpointUrlSchema, type S3Access } from "../config/publish-config.ts";
 import { CONFIG_LIMIT, readTextSync } from "../os/read-whole.ts";
 import { stateFolder } from "../os/state-folder.ts";
 import { fileError } from "../os/write-file.ts";
-import type { S3Credentials } from "../s3/api/auth/keys.ts";
 import { folderNameOf } from "../s3/api/client-settings.ts";
+import type { S3Credentials } from "../s3/policy/keys.ts";
 import { EXPORTED_VARIABLE } from "./addresses.ts";
 
 /** In the host name of an endpoint, this stands for the bucket, which is then not in the path. */

@@ -7,7 +7,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { equalBytes } from "../base/bytes.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { secretIdOf } from "../s3/api/auth/keys.ts";
+import { secretIdOf } from "../s3/policy/keys.ts";
 import { createSeedFile, readSeedFile, seedFileText } from "./identity-file.ts";
 
 export const SECRET_FILE = "cluster.secret";

@@ -3,7 +3,7 @@
  * variables `MINIO_NOTIFY_WEBHOOK_*` (docs/reference/events.md).
  */
 import { EngineError } from "../base/errors.ts";
-import { WEBHOOKS_MAX } from "../s3/feed/schema.ts";
+import { WEBHOOKS_MAX } from "../s3/metadata/feed/schema.ts";
 import { type TomlSchema, type TomlSection, textSchema } from "./toml-section.ts";
 
 export type WebhookConfig = {

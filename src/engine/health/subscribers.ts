@@ -3,7 +3,7 @@
  * a gap or a stopped copy is a problem that names the subscriber.
  */
 import { escapeLine, pluralized, shellQuote } from "../base/text.ts";
-import { isStopped } from "../s3/feed/failure.ts";
+import { isStopped } from "../s3/metadata/feed/failure.ts";
 import type { Problem, SubscriberOverview } from "./overview.ts";
 
 const WAIT_MS_MAX = 60_000;

@@ -10,7 +10,7 @@ import {
   type AuthoritySource,
   authorityIn,
 } from "../paxos/services/authority.ts";
-import { deriveFromSecret, type Keyring, secretIdOf } from "../s3/api/auth/keys.ts";
+import { deriveFromSecret, type Keyring, secretIdOf } from "../s3/policy/keys.ts";
 import type { NodeParts } from "./deps.ts";
 
 export const AUTHORITY_CHECK_MS = 1_000;

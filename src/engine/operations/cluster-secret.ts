@@ -10,8 +10,6 @@ import type { NodeId } from "../base/ids.ts";
 import type { SentJson } from "../base/shape.ts";
 import type { Task } from "../host/task.ts";
 import type { KeyringSource, RotationResult } from "../s3/admin/routes.ts";
-import { ALL_RIGHTS, Keyring, secretIdOf } from "../s3/api/auth/keys.ts";
-import { KEY_BYTES, type Random } from "../s3/api/data/cipher.ts";
 import {
   decryptOwnSecret,
   keyringFor,
@@ -19,7 +17,6 @@ import {
   secretRowOf,
 } from "../s3/api/data/secret-row.ts";
 import { commit, readBarrier, scanPages } from "../s3/chunks/deps.ts";
-import type { S3Node } from "../s3/chunks/node.ts";
 import { FIRST_RAISED_FORMAT, s3FormatOf } from "../s3/metadata/format.ts";
 import {
   keyParts,
@@ -30,6 +27,9 @@ import {
   type SecretRow,
   secretRow,
 } from "../s3/metadata/schema.ts";
+import { ALL_RIGHTS, Keyring, secretIdOf } from "../s3/policy/keys.ts";
+import { KEY_BYTES, type Random } from "../s3/protocol/cipher.ts";
+import type { S3Node } from "../s3/service/node.ts";
 import type { Answer } from "../wire/messages.ts";
 import { joinTasks } from "./tasks.ts";
 

@@ -6,7 +6,7 @@ import type { NodeId } from "../base/ids.ts";
 import type { Host } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
 import type { Reachability } from "../paxos/cluster/reach.ts";
-import type { S3Node } from "../s3/chunks/node.ts";
+import type { S3Node } from "../s3/service/node.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import type { AdminAnswer, AdminNode, AdminRoute, OptionalRouteArgs } from "./admin-calls.ts";
 import type { ReplicaView } from "./replica-view.ts";

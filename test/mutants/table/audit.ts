@@ -23,7 +23,7 @@ const TRUST = "client/audit/trust";
 const RETENTION = "s3/audit/retention";
 const AUDITOR = "s3/audit/auditor";
 const CHAIN = "s3/audit/chain";
-const TRAIL = "s3/audit/trail";
+const TRAIL = "s3/metadata/audit/trail";
 
 export const auditMutants: readonly Mutant[] = [
   {

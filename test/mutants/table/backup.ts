@@ -237,7 +237,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.padding-signed",
     test: ["client/s3-signature.test.ts", "white space"],
-    edits: [["s3/api/auth/sigv4", "/^ | $/g", "/^$/g"]],
+    edits: [["s3/protocol/sigv4", "/^ | $/g", "/^$/g"]],
   },
   {
     name: "backup.log.copy-unsigned",

@@ -147,7 +147,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.revoked-key-cached",
     test: ["s3/rights", "new grants and a revocation"],
-    edits: [["s3/api/auth/keys", "if («row.isRevoked» ||", "$& && this.opened.size === 0"]],
+    edits: [["s3/policy/keys", "if («row.isRevoked» ||", "$& && this.opened.size === 0"]],
   },
   {
     name: "table.secret-set-over-another",

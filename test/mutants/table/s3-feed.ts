@@ -44,7 +44,11 @@ export const feedMutants: readonly Mutant[] = [
     "«found?.id === ref.id» ? found",
     "true",
   ]),
-  tested("cursor-reset", "keeps its cursor", ["s3/feed/write", "...«kept», ...wanted", "null"]),
+  tested("cursor-reset", "keeps its cursor", [
+    "s3/metadata/feed/write",
+    "...«kept», ...wanted",
+    "null",
+  ]),
   tested("restore-without-gap", "a restore", [
     "append(rows, feed, head, gapIn(head.bucket, feed, stamp, timeMs));",
     "",

@@ -13,7 +13,7 @@ import {
   validityAt,
 } from "../../../src/engine/operations/authority.ts";
 import { authorityIn, decideAuthority } from "../../../src/engine/paxos/services/authority.ts";
-import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
+import { Keyring } from "../../../src/engine/s3/policy/keys.ts";
 
 const secretOf = (number) => new Uint8Array(32).fill(number);
 const parsed = (pem) => [...certificatesOf(pem)].map((der) => new X509Certificate(der));

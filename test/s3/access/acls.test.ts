@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import { toPromise } from "../../../src/engine/host/task.ts";
 import { AclDefaults, settleSavedAcls } from "../../../src/engine/s3/api/access/acl-defaults.ts";
-import { ownershipOf } from "../../../src/engine/s3/api/access/settings.ts";
 import { findBucket } from "../../../src/engine/s3/api/call.ts";
 import { FLOOR_S3_FORMAT } from "../../../src/engine/s3/metadata/format.ts";
+import { ownershipOf } from "../../../src/engine/s3/policy/settings.ts";
 import { Bench, statement } from "../identity/bench.ts";
 import { inBucket, MEMBERS } from "../master.ts";
 

@@ -1,7 +1,7 @@
 /** The answer of `s3 access` agrees with real requests, for drawn buckets, policies, groups, ACLs and keys. */
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
-import { encodePath, uriEncode } from "../../../src/engine/s3/api/request.ts";
+import { encodePath, uriEncode } from "../../../src/engine/s3/protocol/request.ts";
 import { Bench, keysOf, policy, statement } from "../identity/bench.ts";
 import { inBucket, PLAIN } from "../master.ts";
 

@@ -1,7 +1,7 @@
 /** What `s3 access` says, whom it tells, and how it judges a change (docs/reference/s3-access-report.md). */
 import { expect, test } from "bun:test";
-import { checkPlace } from "../../../src/engine/s3/api/buckets/place.ts";
 import { changeSentences, reasonText } from "../../../src/engine/s3/api/survey/answer.ts";
+import { checkPlace } from "../../../src/engine/s3/policy/place.ts";
 import { Bench, keysOf, policy, statement } from "../identity/bench.ts";
 
 const ALL = { Principal: "*" };

@@ -7,8 +7,8 @@ import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import type { AuditPlan, AuditReport } from "../../../src/engine/client/audit/run.ts";
 import type { SavedAudit } from "../../../src/engine/client/audit/state-file.ts";
-import { auditHash } from "../../../src/engine/s3/audit/record.ts";
-import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
+import { auditHash } from "../../../src/engine/s3/metadata/audit/record.ts";
+import { auditOf } from "../../../src/engine/s3/metadata/audit/trail.ts";
 import { PartList } from "../../../src/engine/s3/metadata/manifest.ts";
 import {
   auditRow,

@@ -5,7 +5,7 @@ import type { S3 } from "@aws-sdk/client-s3";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { vkeyOf } from "../../../src/engine/log/format/note.ts";
-import { auditHash, signLeaf } from "../../../src/engine/s3/audit/record.ts";
+import { auditHash, signLeaf } from "../../../src/engine/s3/metadata/audit/record.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { type Keys, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "../cluster.ts";
 import { AUDITED_WAYS } from "../ways.ts";

@@ -1,6 +1,6 @@
 /** An audited bucket under every kind of change, while its leader is killed and the log changes its primary. */
 import { expect, test } from "bun:test";
-import type { AuditRecord } from "../../../src/engine/s3/audit/record.ts";
+import type { AuditRecord } from "../../../src/engine/s3/metadata/audit/record.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { statusOf } from "../../node/up-bench.ts";
 import { outcomeOf, randomBytes, s3Json, sdkAt } from "../cluster.ts";

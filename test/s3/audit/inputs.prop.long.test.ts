@@ -14,7 +14,7 @@ import { encodeProof, verifyProofFile } from "../../../src/engine/log/format/pro
 import { verifyLog } from "../../../src/engine/log/format/verify.ts";
 import { witnessVerdict } from "../../../src/engine/log/format/witness.ts";
 import { objectProofText, openObjectProof } from "../../../src/engine/s3/audit/proof.ts";
-import { parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
+import { parseRecord, recordText } from "../../../src/engine/s3/metadata/audit/record.ts";
 import { LOG_KEY, Operator, POLICY } from "./operator.ts";
 
 /** Shrinking a failure would take thousands of audits. */

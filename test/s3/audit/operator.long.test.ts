@@ -11,9 +11,13 @@ import { S3Client, type S3ClientRequest } from "../../../src/engine/client/s3.ts
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
 import { storedView } from "../../../src/engine/paxos/services/view.ts";
 import type { AuditFinding } from "../../../src/engine/s3/audit/findings.ts";
-import { auditHash, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
-import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import { SEALED_FOLDER } from "../../../src/engine/s3/chunks/storage/chunks.ts";
+import {
+  auditHash,
+  parseRecord,
+  recordText,
+} from "../../../src/engine/s3/metadata/audit/record.ts";
+import { auditOf } from "../../../src/engine/s3/metadata/audit/trail.ts";
 import { NO_VALUE, RAW_CODEC, S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import { auditRow, bucketRow, objectRow, rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
 import { eventually } from "../../cluster/eventually.ts";

@@ -20,9 +20,9 @@ import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
-import { type AuditRecord, auditHash } from "../../../src/engine/s3/audit/record.ts";
 import { signedLeafOf } from "../../../src/engine/s3/audit/relay.ts";
-import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
+import { type AuditRecord, auditHash } from "../../../src/engine/s3/metadata/audit/record.ts";
+import { auditOf } from "../../../src/engine/s3/metadata/audit/trail.ts";
 import type { CommandOf } from "../../../src/engine/s3/metadata/commands.ts";
 import { listVersions } from "../../../src/engine/s3/metadata/listing.ts";
 import {

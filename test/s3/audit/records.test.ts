@@ -10,6 +10,7 @@ import {
   type VersionListingEntry,
 } from "../../../src/engine/s3/audit/comparison.ts";
 import { AuditFindings } from "../../../src/engine/s3/audit/findings.ts";
+import { AuditRelay } from "../../../src/engine/s3/audit/relay.ts";
 import {
   auditHash,
   PieceHasher,
@@ -17,9 +18,12 @@ import {
   signLeaf,
   verifyAuditLeaf,
   verifyLeafInPool,
-} from "../../../src/engine/s3/audit/record.ts";
-import { AuditRelay } from "../../../src/engine/s3/audit/relay.ts";
-import { AuditTrail, auditOf, BACKLOG_COUNT_MAX } from "../../../src/engine/s3/audit/trail.ts";
+} from "../../../src/engine/s3/metadata/audit/record.ts";
+import {
+  AuditTrail,
+  auditOf,
+  BACKLOG_COUNT_MAX,
+} from "../../../src/engine/s3/metadata/audit/trail.ts";
 import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
 import type { S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import {

@@ -6,11 +6,9 @@ import type { S3ClientRequest } from "../../../src/engine/client/s3.ts";
 import { listBucket, listBucketVersions } from "../../../src/engine/s3/api/buckets/list.ts";
 import { ListBudget } from "../../../src/engine/s3/api/buckets/list-budget.ts";
 import type { S3Call } from "../../../src/engine/s3/api/call.ts";
-import { reasonOfRefusal } from "../../../src/engine/s3/api/errors.ts";
-import type { S3Response } from "../../../src/engine/s3/api/request.ts";
-import { partsText } from "../../../src/engine/s3/audit/record.ts";
-import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import { chunkSpans, locateData } from "../../../src/engine/s3/chunks/transfer/reader.ts";
+import { partsText } from "../../../src/engine/s3/metadata/audit/record.ts";
+import { auditOf } from "../../../src/engine/s3/metadata/audit/trail.ts";
 import { findVersion } from "../../../src/engine/s3/metadata/objects.ts";
 import type { S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import {
@@ -19,6 +17,8 @@ import {
   type ObjectVersion,
   rowKeys,
 } from "../../../src/engine/s3/metadata/schema.ts";
+import { reasonOfRefusal } from "../../../src/engine/s3/protocol/errors.ts";
+import type { S3Response } from "../../../src/engine/s3/protocol/request.ts";
 
 export type Chunks = Map<string, Uint8Array>;
 /** `pageCount`: the entries on a page of a listing or of the records. */

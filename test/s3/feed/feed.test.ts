@@ -6,27 +6,30 @@ import { maskedS3Row } from "../../../src/engine/capture/mask-s3.ts";
 import { subscriberProblems } from "../../../src/engine/health/subscribers.ts";
 import { Future, spawn } from "../../../src/engine/host/task.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
-import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
 import { ANONYMOUS, findBucket, S3Call } from "../../../src/engine/s3/api/call.ts";
 import { refreshCall, visibleChanges } from "../../../src/engine/s3/api/events/reader.ts";
-import { parseTarget } from "../../../src/engine/s3/api/request.ts";
 import type { S3Deps } from "../../../src/engine/s3/chunks/deps.ts";
-import { COPY_SILENCE_MS_MAX, REPORTING_READER } from "../../../src/engine/s3/feed/copies.ts";
 import { selectEvent } from "../../../src/engine/s3/feed/events.ts";
+import { planSkip } from "../../../src/engine/s3/feed/skip.ts";
+import { FeedWorker, LISTENER_LEASE_MS } from "../../../src/engine/s3/feed/worker.ts";
+import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
+import {
+  COPY_SILENCE_MS_MAX,
+  REPORTING_READER,
+} from "../../../src/engine/s3/metadata/feed/copies.ts";
 import {
   changesFrom,
   feedOf,
   subscriberLags,
   subscribersIn,
-} from "../../../src/engine/s3/feed/read.ts";
-import type { SubscriberKind } from "../../../src/engine/s3/feed/schema.ts";
-import { planSkip } from "../../../src/engine/s3/feed/skip.ts";
-import { FeedWorker, LISTENER_LEASE_MS } from "../../../src/engine/s3/feed/worker.ts";
-import { markRestore } from "../../../src/engine/s3/feed/write.ts";
-import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
+} from "../../../src/engine/s3/metadata/feed/read.ts";
+import type { SubscriberKind } from "../../../src/engine/s3/metadata/feed/schema.ts";
+import { markRestore } from "../../../src/engine/s3/metadata/feed/write.ts";
 import { DAY_MS } from "../../../src/engine/s3/metadata/lifecycle.ts";
 import { PartList } from "../../../src/engine/s3/metadata/manifest.ts";
 import type { S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
+import { Keyring } from "../../../src/engine/s3/policy/keys.ts";
+import { parseTarget } from "../../../src/engine/s3/protocol/request.ts";
 import type { WireRequest } from "../../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master, PLAIN } from "../master.ts";
 

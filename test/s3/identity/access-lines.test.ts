@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { failingProviders } from "../../../src/engine/health/machines.ts";
 import { issuersIn } from "../../../src/engine/s3/api/sign-in/sign-in.ts";
-import { rightsChangedBy } from "../../../src/engine/s3/identity/rights-changes.ts";
 import { keyRow, rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
+import { rightsChangedBy } from "../../../src/engine/s3/service/rights-changes.ts";
 import { inBucket } from "../master.ts";
 import { keysOf, policy, statement } from "./bench.ts";
 import { SignInBench } from "./sign-in-bench.ts";

@@ -1,14 +1,14 @@
 /** Service accounts through a rotation of the secret, at their limit, and in audit records. */
 import { expect, test } from "bun:test";
 import { toPromise } from "../../../src/engine/host/task.ts";
-import { ALL_RIGHTS, Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
 import { secretRowOf } from "../../../src/engine/s3/api/data/secret-row.ts";
-import { parseRecord, withParent } from "../../../src/engine/s3/audit/record.ts";
 import { lockAfter } from "../../../src/engine/s3/audit/retention.ts";
 import { editIdentities, readDirectory } from "../../../src/engine/s3/identity/edit.ts";
+import { parseRecord, withParent } from "../../../src/engine/s3/metadata/audit/record.ts";
 import { locksText } from "../../../src/engine/s3/metadata/locks.ts";
 import { RAW_CODEC } from "../../../src/engine/s3/metadata/rows.ts";
 import { rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
+import { ALL_RIGHTS, Keyring } from "../../../src/engine/s3/policy/keys.ts";
 import { randomBytes } from "../cluster.ts";
 import { inBucket } from "../master.ts";
 import { Bench, keysOf, statement } from "./bench.ts";

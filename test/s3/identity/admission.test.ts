@@ -3,8 +3,8 @@
 import { expect, test } from "bun:test";
 import fixture from "../../../fixtures/formats/s3-v8-roles/rows.json";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
-import { admitsStrangers } from "../../../src/engine/s3/api/auth/admission.ts";
-import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
+import { admitsStrangers } from "../../../src/engine/s3/policy/admission.ts";
+import { Keyring } from "../../../src/engine/s3/policy/keys.ts";
 import { policy, statement } from "./bench.ts";
 import { SignInBench } from "./sign-in-bench.ts";
 

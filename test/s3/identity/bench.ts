@@ -1,10 +1,10 @@
 /** An S3 gateway on the leader's rows, without a node: requests are signed by `aws4` and answered in this process. */
 import { Future, immediateTask, toPromise } from "../../../src/engine/host/task.ts";
 import { AclDefaults } from "../../../src/engine/s3/api/access/acl-defaults.ts";
-import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
 import { S3Gateway } from "../../../src/engine/s3/api/gateway.ts";
 import { applyDeclaration, declarationIn } from "../../../src/engine/s3/identity/declaration.ts";
 import { editIdentities } from "../../../src/engine/s3/identity/edit.ts";
+import { Keyring } from "../../../src/engine/s3/policy/keys.ts";
 import { type Keys, randomBytes, signRaw, type Unsigned } from "../cluster.ts";
 import { inBucket, Master, MEMBERS } from "../master.ts";
 

@@ -5,9 +5,9 @@ import { nextBelow, pickRandom, prng } from "../../../src/engine/base/prng.ts";
 import { sleep } from "../../../src/engine/host/host.ts";
 import { toPromise } from "../../../src/engine/host/task.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
-import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
 import { editIdentities, readDirectory } from "../../../src/engine/s3/identity/edit.ts";
 import { applySettings, parseIdentities } from "../../../src/engine/s3/identity/settings.ts";
+import { Keyring } from "../../../src/engine/s3/policy/keys.ts";
 import { Bench, keysOf, policy, statement } from "./bench.ts";
 
 const read = (bench: Bench) => toPromise(readDirectory(bench.editor));

@@ -1,8 +1,8 @@
 /** What users, service accounts and temporary keys may do, and when they end (docs/reference/identities.md). */
 import { expect, test } from "bun:test";
 import { createHmac } from "node:crypto";
-import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
-import { signingKey } from "../../../src/engine/s3/api/auth/sigv4.ts";
+import { Keyring } from "../../../src/engine/s3/policy/keys.ts";
+import { signingKey } from "../../../src/engine/s3/protocol/sigv4.ts";
 import { randomBytes, signRaw } from "../cluster.ts";
 import { DELETE } from "../master.ts";
 import { Bench, keysOf, policy, statement, stsRequest } from "./bench.ts";

@@ -5,11 +5,6 @@ import fixture from "../../../fixtures/formats/s3-v7-issuers/rows.json";
 import { toPromise } from "../../../src/engine/host/task.ts";
 import { openIdFromVariables } from "../../../src/engine/node/join/minio-openid.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
-import {
-  BUILT_IN_POLICIES,
-  compactPolicy,
-} from "../../../src/engine/s3/api/access/named-policy.ts";
-import { Keyring } from "../../../src/engine/s3/api/auth/keys.ts";
 import { openSession, signOutProofOf } from "../../../src/engine/s3/api/auth/session.ts";
 import { readDirectory } from "../../../src/engine/s3/identity/edit.ts";
 import {
@@ -19,6 +14,8 @@ import {
 } from "../../../src/engine/s3/identity/issuers.ts";
 import { applySettings, endUnnamed } from "../../../src/engine/s3/identity/settings.ts";
 import { revocationIdOf } from "../../../src/engine/s3/metadata/issuers.ts";
+import { Keyring } from "../../../src/engine/s3/policy/keys.ts";
+import { BUILT_IN_POLICIES, compactPolicy } from "../../../src/engine/s3/policy/named-policy.ts";
 import { randomBytes } from "../cluster.ts";
 import { policy, statement } from "./bench.ts";
 import { SignInBench } from "./sign-in-bench.ts";

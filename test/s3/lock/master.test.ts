@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import * as fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
-import { auditHash, parseRecord } from "../../../src/engine/s3/audit/record.ts";
+import { auditHash, parseRecord } from "../../../src/engine/s3/metadata/audit/record.ts";
 import { type CommandOf, deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
 import { DAY_MS } from "../../../src/engine/s3/metadata/lifecycle.ts";
 import { PartList } from "../../../src/engine/s3/metadata/manifest.ts";

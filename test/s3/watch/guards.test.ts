@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { lockUpdates } from "../../../src/engine/client/copier/attributes.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
-import { markRestore } from "../../../src/engine/s3/feed/write.ts";
+import { markRestore } from "../../../src/engine/s3/metadata/feed/write.ts";
 import { Copy, Site, settled, turns, until } from "./sites.ts";
 
 const DOWN = { turns: 0, loses: "request" } as const;

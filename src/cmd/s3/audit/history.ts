@@ -6,7 +6,7 @@ import { readHistory } from "../../../engine/client/audit/history.ts";
 import { auditIdOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
 import { createLogTrust } from "../../../engine/client/audit/trust.ts";
 import { freshestLogSource } from "../../../engine/client/log/head.ts";
-import type { AuditRecord } from "../../../engine/s3/audit/record.ts";
+import type { AuditRecord } from "../../../engine/s3/metadata/audit/record.ts";
 import { retryPolicyOf } from "../../cli/long-work.ts";
 import { command } from "../../cli/spec.ts";
 import {

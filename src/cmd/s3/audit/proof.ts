@@ -11,7 +11,7 @@ import { leafHash } from "../../../engine/log/format/merkle.ts";
 import { verifyProofFile } from "../../../engine/log/format/proof-file.ts";
 import { fileError, writeNamedFile } from "../../../engine/os/write-file.ts";
 import { type ObjectProof, openObjectProof } from "../../../engine/s3/audit/proof.ts";
-import { PieceHasher, partsText } from "../../../engine/s3/audit/record.ts";
+import { PieceHasher, partsText } from "../../../engine/s3/metadata/audit/record.ts";
 import { command } from "../../cli/spec.ts";
 import { readSignedText, withFileNameInErrors } from "../../log/verify-input.ts";
 import {

@@ -7,8 +7,8 @@ import { createHmac, scrypt } from "node:crypto";
 import { freeBuffer, fromHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { random } from "../../os/random.ts";
-import { deriveFromSecret } from "../../s3/api/auth/keys.ts";
-import { KEY_BYTES, seal, unseal } from "../../s3/api/data/cipher.ts";
+import { deriveFromSecret } from "../../s3/policy/keys.ts";
+import { KEY_BYTES, seal, unseal } from "../../s3/protocol/cipher.ts";
 
 export const KEY_FILE = "key";
 const FORMAT = 1;

@@ -12,15 +12,6 @@ import {
   getPublicAccessBlock,
   UNKNOWN_KEYS_HEADER,
 } from "../../s3/api/access/policy-operations.ts";
-import {
-  ACLS_ON,
-  asksForAcls,
-  bucketAclOf,
-  keptAcl,
-  OWNERSHIP_HEADER,
-  ownershipOf,
-  policyTextOf,
-} from "../../s3/api/access/settings.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PUBLIC_OBJECTS_HEADER } from "../../s3/api/buckets/bucket.ts";
 import { getCors } from "../../s3/api/buckets/cors.ts";
@@ -29,10 +20,19 @@ import type { SettingCall } from "../../s3/api/call.ts";
 import { getBucketEncryption } from "../../s3/api/data/encryption.ts";
 import { configurationXml } from "../../s3/api/lock/operations.ts";
 import { getBucketTagging } from "../../s3/api/objects/attributes.ts";
-import type { S3Response } from "../../s3/api/request.ts";
 import type { SettingName } from "../../s3/metadata/schema.ts";
 import { type RetentionRule, rowKeys } from "../../s3/metadata/schema.ts";
 import { usageOf } from "../../s3/metadata/usage.ts";
+import {
+  ACLS_ON,
+  asksForAcls,
+  bucketAclOf,
+  keptAcl,
+  OWNERSHIP_HEADER,
+  ownershipOf,
+  policyTextOf,
+} from "../../s3/policy/settings.ts";
+import type { S3Response } from "../../s3/protocol/request.ts";
 import type { GatewayFailover } from "./any-gateway.ts";
 import type { SavedBucket } from "./saved-bucket.ts";
 import type { RestoreDestination } from "./volume.ts";

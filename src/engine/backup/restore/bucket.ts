@@ -11,8 +11,7 @@ import type { S3Client } from "../../client/s3.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { legalHoldText, PAST_DATE_HEADER } from "../../s3/api/lock/headers.ts";
 import { retentionXml } from "../../s3/api/lock/operations.ts";
-import { isBucketName, uriDecode } from "../../s3/api/request.ts";
-import { subscribersIn } from "../../s3/feed/read.ts";
+import { subscribersIn } from "../../s3/metadata/feed/read.ts";
 import { nextRowKey } from "../../s3/metadata/rows.ts";
 import {
   decodeHead,
@@ -21,6 +20,7 @@ import {
   objectRow,
   rowKeys,
 } from "../../s3/metadata/schema.ts";
+import { isBucketName, uriDecode } from "../../s3/protocol/request.ts";
 import { prefixEnd } from "../../store/keys.ts";
 import type { ReportBytes } from "../progress.ts";
 import type { OpenBackup } from "../repository/repository.ts";

@@ -3,10 +3,10 @@
  */
 import { invariant } from "../../base/invariant.ts";
 import { CLOSED_ACLS_FIX, CLOSED_ACLS_TEXT } from "../../s3/api/access/acl-defaults.ts";
-import type { Keyring } from "../../s3/api/auth/keys.ts";
 import { raiseFormat, S3_FORMAT, s3FormatOf } from "../../s3/metadata/format.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
+import type { Keyring } from "../../s3/policy/keys.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Manifest } from "../repository/manifest.ts";
 import type { OpenBackup } from "../repository/repository.ts";

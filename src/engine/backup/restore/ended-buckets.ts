@@ -4,17 +4,6 @@
  */
 import { pluralized } from "../../base/text.ts";
 import { ACL_HISTORY_PREFIXES, settleSavedAcls } from "../../s3/api/access/acl-defaults.ts";
-import { parsePolicy } from "../../s3/api/access/policy.ts";
-import {
-  ACLS_OFF,
-  type Acl,
-  accessBlocksOf,
-  asksForAcls,
-  bucketAclOf,
-  objectAclOf,
-  ownershipOf,
-  policyTextOf,
-} from "../../s3/api/access/settings.ts";
 import { KEY_SPLIT_BYTES, longKeyPrefix, type S3Row, type S3Rows } from "../../s3/metadata/rows.ts";
 import {
   type Bucket,
@@ -25,6 +14,17 @@ import {
   type SettingName,
   settingRow,
 } from "../../s3/metadata/schema.ts";
+import { parsePolicy } from "../../s3/policy/policy.ts";
+import {
+  ACLS_OFF,
+  type Acl,
+  accessBlocksOf,
+  asksForAcls,
+  bucketAclOf,
+  objectAclOf,
+  ownershipOf,
+  policyTextOf,
+} from "../../s3/policy/settings.ts";
 import type { Manifest } from "../repository/manifest.ts";
 import { sortPrefixes } from "../row-search.ts";
 import { receiptKeysIn } from "../settings.ts";

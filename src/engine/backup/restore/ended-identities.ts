@@ -4,10 +4,7 @@
  */
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import { rowKeys as kvKeys, tokenRow } from "../../kv/schema.ts";
-import { BUILT_IN_POLICIES, compactPolicy } from "../../s3/api/access/named-policy.ts";
 import { policiesOf } from "../../s3/api/auth/find-key.ts";
-import type { Keyring } from "../../s3/api/auth/keys.ts";
-import { openIssuer, policyTextNamed } from "../../s3/api/auth/web-identity.ts";
 import { DROPPED_KEY_NAME, isDroppedKey } from "../../s3/metadata/dropped-key.ts";
 import { identityKeys, isKeyOff, policyRow } from "../../s3/metadata/identities.ts";
 import {
@@ -25,6 +22,9 @@ import {
   prefixes,
   rowKeys,
 } from "../../s3/metadata/schema.ts";
+import type { Keyring } from "../../s3/policy/keys.ts";
+import { BUILT_IN_POLICIES, compactPolicy } from "../../s3/policy/named-policy.ts";
+import { openIssuer, policyTextNamed } from "../../s3/policy/web-identity.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { ReportEnded } from "./later-backups.ts";
 import { mayAllowMore, narrowedGrants, narrowedPolicy } from "./narrow-rights.ts";

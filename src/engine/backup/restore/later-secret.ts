@@ -3,10 +3,10 @@
  * retired since is not trusted again. A rotated secret keeps the earlier ones, and so opens the restored data.
  */
 import { equalBytes } from "../../base/bytes.ts";
-import { type Keyring, secretIdOf } from "../../s3/api/auth/keys.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { keyRow, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
 import { RAW } from "../../s3/metadata/sealed.ts";
+import { type Keyring, secretIdOf } from "../../s3/policy/keys.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { ReportEnded } from "./later-backups.ts";
 

@@ -3,15 +3,15 @@
  * compared as they are written, so one that was edited counts as removed.
  */
 
+import { GRANT_COUNT_MAX } from "../../s3/metadata/schema.ts";
 import {
   type Grant,
   grantsAllow,
   grantText,
   parseGrant,
   type Right,
-} from "../../s3/api/auth/keys.ts";
-import { S3Error } from "../../s3/api/errors.ts";
-import { GRANT_COUNT_MAX } from "../../s3/metadata/schema.ts";
+} from "../../s3/policy/keys.ts";
+import { S3Error } from "../../s3/protocol/errors.ts";
 
 type Statement = { readonly Effect: string };
 

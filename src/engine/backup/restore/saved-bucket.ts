@@ -6,7 +6,6 @@
 import { concatBytes, u64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { ACL_HISTORY_PREFIXES } from "../../s3/api/access/acl-defaults.ts";
-import { Keyring } from "../../s3/api/auth/keys.ts";
 import { keyringFor } from "../../s3/api/data/secret-row.ts";
 import { manifestRow } from "../../s3/metadata/manifest.ts";
 import {
@@ -26,6 +25,7 @@ import {
   rowKeys,
   secretRow,
 } from "../../s3/metadata/schema.ts";
+import { Keyring } from "../../s3/policy/keys.ts";
 import type { SizedChunk } from "../chunk-list.ts";
 import { type ChunkPiece, pieceFinder, pieceSpansOf } from "../pieces.ts";
 import type { BackupProgress, ReportBytes } from "../progress.ts";

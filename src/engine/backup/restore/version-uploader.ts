@@ -6,22 +6,22 @@ import { EngineError } from "../../base/errors.ts";
 import { uploadInParts } from "../../client/multipart.ts";
 import type { S3Client, S3Stream } from "../../client/s3.ts";
 import { HEAD_BYTES_MAX } from "../../http/head.ts";
-import { type Acl, keptAcl, objectAclOf } from "../../s3/api/access/settings.ts";
-import { DATA_KEY_CONTEXT } from "../../s3/api/auth/keys.ts";
+import { element } from "../../s3/api/body/xml.ts";
+import { storageClassOf, tagXml } from "../../s3/api/objects/attributes.ts";
+import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
+import { inlineDataOf } from "../../s3/metadata/objects.ts";
+import type { Checksum, ObjectVersion, S3Part } from "../../s3/metadata/schema.ts";
+import { sealedSizeOf } from "../../s3/metadata/segments.ts";
+import { DATA_KEY_CONTEXT } from "../../s3/policy/keys.ts";
+import { type Acl, keptAcl, objectAclOf } from "../../s3/policy/settings.ts";
 import {
   checksumHeaderOf,
   checksumType,
   isCrc,
   parseAlgorithm,
-} from "../../s3/api/body/checksums.ts";
-import { element } from "../../s3/api/body/xml.ts";
-import { Decryptor, decryptInline } from "../../s3/api/data/cipher.ts";
-import { storageClassOf, tagXml } from "../../s3/api/objects/attributes.ts";
-import { uriEncode } from "../../s3/api/request.ts";
-import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
-import { inlineDataOf } from "../../s3/metadata/objects.ts";
-import type { Checksum, ObjectVersion, S3Part } from "../../s3/metadata/schema.ts";
-import { sealedSizeOf } from "../../s3/metadata/segments.ts";
+} from "../../s3/protocol/checksums.ts";
+import { Decryptor, decryptInline } from "../../s3/protocol/cipher.ts";
+import { uriEncode } from "../../s3/protocol/request.ts";
 import { readPieces } from "../pieces.ts";
 import type { ReportBytes } from "../progress.ts";
 import type { OpenBackup } from "../repository/repository.ts";

@@ -12,7 +12,11 @@ import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText } from "../../log/format/note.ts";
 import type { LogSource } from "../../log/format/verify.ts";
 import type { AuditChain } from "../../s3/audit/chain.ts";
-import { type AuditRecord, claimedAuditId, verifyLeafInPool } from "../../s3/audit/record.ts";
+import {
+  type AuditRecord,
+  claimedAuditId,
+  verifyLeafInPool,
+} from "../../s3/metadata/audit/record.ts";
 import { ProvenTiles } from "../log/proven-tiles.ts";
 import { REAL_CLOCK, type RetryPolicy, retryingSource } from "../retry.ts";
 import { type AuditGateway, fetchAuditRecords } from "./records.ts";

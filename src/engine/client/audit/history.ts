@@ -4,7 +4,7 @@
 import { reportRestart } from "../../s3/audit/auditor.ts";
 import { AuditChain, newChainState } from "../../s3/audit/chain.ts";
 import { AuditFindings } from "../../s3/audit/findings.ts";
-import type { AuditRecord } from "../../s3/audit/record.ts";
+import type { AuditRecord } from "../../s3/metadata/audit/record.ts";
 import { AuditFollower, openConsistentTiles, openLog, type TrustedLog } from "./follow.ts";
 import { type AuditGateway, type AuditState, checkAuditStart, fetchAuditState } from "./records.ts";
 import { checkWitnessRoots, type WitnessReport } from "./witnesses.ts";

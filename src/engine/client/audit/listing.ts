@@ -6,7 +6,6 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { lenientText, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { malformedXml, parseXml, type XmlElement } from "../../s3/api/body/xml.ts";
-import { S3Error } from "../../s3/api/errors.ts";
 import { unquoteEtag } from "../../s3/api/objects/attributes.ts";
 import type { Auditor } from "../../s3/audit/auditor.ts";
 import {
@@ -15,6 +14,7 @@ import {
   type VersionListingEntry,
 } from "../../s3/audit/comparison.ts";
 import type { RecordedVersion } from "../../s3/audit/versions.ts";
+import { S3Error } from "../../s3/protocol/errors.ts";
 import { isS3NotFound } from "../retry.ts";
 import { type AuditGateway, fetchAuditBytes } from "./records.ts";
 

@@ -4,7 +4,7 @@
 import { lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { AuditChain, ChainState } from "../../s3/audit/chain.ts";
-import { auditHash, isAuditId, parseRecord } from "../../s3/audit/record.ts";
+import { auditHash, isAuditId, parseRecord } from "../../s3/metadata/audit/record.ts";
 import type { Audit } from "../../s3/metadata/schema.ts";
 import {
   HttpRefusal,

@@ -6,9 +6,9 @@ import { EngineError } from "../../base/errors.ts";
 import { readText } from "../../os/read-whole.ts";
 import { fileError, writeNamedFile } from "../../os/write-file.ts";
 import type { AuditorState } from "../../s3/audit/auditor.ts";
-import { auditHash } from "../../s3/audit/record.ts";
 import type { RecordedLock } from "../../s3/audit/retention.ts";
 import type { RecordedVersion } from "../../s3/audit/versions.ts";
+import { auditHash } from "../../s3/metadata/audit/record.ts";
 
 const HEADER = "cairn/s3-audit-state@v1";
 const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };

@@ -3,7 +3,7 @@
  * otherwise the MD5 of its parts' MD5s with their count. Every MD5 here is in hex.
  */
 import { EngineError } from "../../base/errors.ts";
-import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
+import { UNSIGNED_PAYLOAD } from "../../s3/protocol/sigv4.ts";
 import type { S3Client, S3ClientRequest } from "../s3.ts";
 
 export const ENCRYPTION = "x-amz-server-side-encryption";

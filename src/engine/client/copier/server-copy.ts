@@ -4,11 +4,11 @@
 
 import type { IncomingHttpHeaders } from "node:http";
 import { ACL_HEADER } from "../../s3/api/access/object-acl.ts";
-import { ALGORITHM_NAMES, checksumHeaderOf, isCrc } from "../../s3/api/body/checksums.ts";
 import { BODY_BYTES_MAX } from "../../s3/api/call.ts";
 import { isStoredHeader, tagIn } from "../../s3/api/objects/attributes.ts";
-import { encodePath, uriEncode } from "../../s3/api/request.ts";
-import { MARK_METADATA } from "../../s3/feed/copies.ts";
+import { MARK_METADATA } from "../../s3/metadata/feed/copies.ts";
+import { ALGORITHM_NAMES, checksumHeaderOf, isCrc } from "../../s3/protocol/checksums.ts";
+import { encodePath, uriEncode } from "../../s3/protocol/request.ts";
 import { type PartQuery, type SentPart, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { isRefusedAs, withRetries } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";

@@ -5,7 +5,7 @@
 import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import { mapInOrder } from "../../base/in-order.ts";
-import { checksumHeaderOf, hasherOf, loadChecksums } from "../../s3/api/body/checksums.ts";
+import { checksumHeaderOf, hasherOf, loadChecksums } from "../../s3/protocol/checksums.ts";
 import { PART_COUNT_MAX, type UploadTarget } from "../multipart.ts";
 import { OtherStore, unlessRefused } from "../other-store.ts";
 import { HttpRefusal, isTransient, type RetryPolicy, withRetries } from "../retry.ts";

@@ -4,9 +4,9 @@
  * What was changed or deleted in Cairn since the last run stays as it is. Pure.
  */
 import { EngineError } from "../../base/errors.ts";
-import { BUILT_IN_POLICIES } from "../../s3/api/access/named-policy.ts";
 import type { Declaration } from "../../s3/identity/declaration.ts";
 import { checkedPolicy } from "../../s3/identity/directory.ts";
+import { BUILT_IN_POLICIES } from "../../s3/policy/named-policy.ts";
 import { CHANGED_IN_CAIRN, canonical } from "./job.ts";
 import { ABSENT, type ImportRecord, stateDigestOf } from "./record.ts";
 

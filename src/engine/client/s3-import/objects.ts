@@ -5,10 +5,10 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import { mapInOrder } from "../../base/in-order.ts";
-import { ALGORITHM_NAMES, checksumHeaderOf } from "../../s3/api/body/checksums.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { NO_RETENTION_HEADERS } from "../../s3/api/lock/headers.ts";
 import { IMPORT_HEADER } from "../../s3/api/objects/attributes.ts";
+import { ALGORITHM_NAMES, checksumHeaderOf } from "../../s3/protocol/checksums.ts";
 import { putAttribute, tagUpdates } from "../copier/attributes.ts";
 import { type BucketListing, type ListedVersion, listVersions } from "../copier/listing.ts";
 import {

@@ -3,8 +3,8 @@
  * otherwise follows its changes.
  */
 import { EngineError } from "../../base/errors.ts";
-import { COPY_SILENCE_MS_MAX } from "../../s3/feed/copies.ts";
-import { stoppedFailure } from "../../s3/feed/failure.ts";
+import { COPY_SILENCE_MS_MAX } from "../../s3/metadata/feed/copies.ts";
+import { stoppedFailure } from "../../s3/metadata/feed/failure.ts";
 import { BucketSide } from "../copier/bucket.ts";
 import { pairsOf } from "../copier/copier.ts";
 import { type NameFilter, nameFilterOf } from "../copier/filter.ts";

@@ -9,7 +9,7 @@ import {
   markText,
   parseMark,
   WRITTEN_HEADER,
-} from "../../s3/feed/copies.ts";
+} from "../../s3/metadata/feed/copies.ts";
 import { FIRST_HISTORY, type Head, type WatchedPlace } from "./place.ts";
 
 /** A seal stands among a mark's places, and begins with this. */

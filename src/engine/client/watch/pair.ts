@@ -11,7 +11,7 @@ import {
   UNSENT_HEADER,
   UNSENT_PARAMETER,
   WRITTEN_HEADER,
-} from "../../s3/feed/copies.ts";
+} from "../../s3/metadata/feed/copies.ts";
 import { aclUpdates, lockUpdates, putAttribute, tagUpdates } from "../copier/attributes.ts";
 import type { CopyPlan } from "../copier/copier.ts";
 import { partCountOf } from "../copier/digests.ts";

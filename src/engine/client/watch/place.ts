@@ -5,7 +5,7 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import { belowFloorError } from "../../operations/floor.ts";
-import { BUCKET_HEADER, HISTORY_HEADER, PEER_HEADER } from "../../s3/feed/copies.ts";
+import { BUCKET_HEADER, HISTORY_HEADER, PEER_HEADER } from "../../s3/metadata/feed/copies.ts";
 import type { BucketPrefix } from "../copier/bucket.ts";
 import { listBuckets, listVersions } from "../copier/listing.ts";
 import type { RemoteObject } from "../copier/remote-copy.ts";

@@ -3,8 +3,8 @@
  * and a refill. Their objects then count as the new source's, and none of them has to be written again.
  */
 import { mapInOrder } from "../../base/in-order.ts";
-import { WRITTEN_HEADER } from "../../s3/feed/copies.ts";
-import { PLACE_COUNT_MAX } from "../../s3/feed/schema.ts";
+import { WRITTEN_HEADER } from "../../s3/metadata/feed/copies.ts";
+import { PLACE_COUNT_MAX } from "../../s3/metadata/feed/schema.ts";
 import { unlessRefused } from "../other-store.ts";
 import { type Marks, type Origin, storedMsOf } from "./marks.ts";
 import { type Head, headOf, objectIn, type WatchedPlace } from "./place.ts";

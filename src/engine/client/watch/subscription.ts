@@ -2,8 +2,8 @@
  * The client of a named subscription to a bucket's changes (docs/design/changes.md).
  */
 import { fromUtf8 } from "../../base/bytes.ts";
-import type { NumberedChange } from "../../s3/feed/read.ts";
-import { FAILURE_LENGTH_MAX, type Subscriber } from "../../s3/feed/schema.ts";
+import type { NumberedChange } from "../../s3/metadata/feed/read.ts";
+import { FAILURE_LENGTH_MAX, type Subscriber } from "../../s3/metadata/feed/schema.ts";
 import { HttpRefusal, rejectHtmlBody } from "../retry.ts";
 import type { S3Client } from "../s3.ts";
 

@@ -10,7 +10,7 @@ import {
   PEER_HEADER,
   REPORTING_READER,
   readerOf,
-} from "../../s3/feed/copies.ts";
+} from "../../s3/metadata/feed/copies.ts";
 import type { Reason } from "./evidence.ts";
 import { firstKeyOf, openPlace, type PlaceAddress, type WatchedPlace } from "./place.ts";
 import { Subscription } from "./subscription.ts";

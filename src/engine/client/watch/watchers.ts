@@ -6,7 +6,7 @@ import {
   PEER_HEADER,
   WATCHER_COUNT_HEADER,
   WATCHERS_HEADER,
-} from "../../s3/feed/copies.ts";
+} from "../../s3/metadata/feed/copies.ts";
 import { unlessRefused } from "../other-store.ts";
 import type { Head, PlaceAddress } from "./place.ts";
 import { Subscription } from "./subscription.ts";

@@ -2,7 +2,7 @@
  * Lists access keys, and creates one so that a lost answer leaves neither a stray key nor a second one.
  */
 import { type ReceivedKey, withStates } from "../../admin/key-state.ts";
-import { KEY_RANDOM_BYTES, makeCredentials, type S3Credentials } from "../../s3/api/auth/keys.ts";
+import { KEY_RANDOM_BYTES, makeCredentials, type S3Credentials } from "../../s3/policy/keys.ts";
 import { RequestFailure } from "./send.ts";
 import { callAdmin, nowMs, requireSession } from "./session.ts";
 

@@ -3,7 +3,7 @@
  */
 import { Semaphore } from "../../base/semaphore.ts";
 import { element, leaf, type XmlElement } from "../../s3/api/body/xml.ts";
-import { encodePath, KEEP_HEADER, uriEncode } from "../../s3/api/request.ts";
+import { encodePath, KEEP_HEADER, uriEncode } from "../../s3/protocol/request.ts";
 import type { ResultPage } from "../parts/state.ts";
 import { readXml } from "./read-xml.ts";
 import { ifTaken, RequestFailure } from "./send.ts";

@@ -1,7 +1,7 @@
 /**
  * One HTTP request, with progress for its body, and its failure in words.
  */
-import { S3Error } from "../../s3/api/errors.ts";
+import { S3Error } from "../../s3/protocol/errors.ts";
 import { readXml } from "./read-xml.ts";
 import type { StringMap } from "./sign.ts";
 

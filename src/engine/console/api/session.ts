@@ -3,14 +3,9 @@
  * or in its session storage if the user asks for that.
  */
 import { ADMIN_API, type ConsoleInfo } from "../../node/console/about.ts";
-import type { AccountAction } from "../../s3/api/access/actions.ts";
-import {
-  type Grant,
-  grantsAllow,
-  isAccessKey,
-  type S3Credentials,
-} from "../../s3/api/auth/keys.ts";
 import type { XmlElement } from "../../s3/api/body/xml.ts";
+import type { AccountAction } from "../../s3/policy/actions.ts";
+import { type Grant, grantsAllow, isAccessKey, type S3Credentials } from "../../s3/policy/keys.ts";
 import { hrefOf, messageOf, refresh, SharedState } from "../parts/state.ts";
 import { leaveKey, leaveTabKey, type RevocableKeys, reclaimKey } from "./left-keys.ts";
 import { readXml } from "./read-xml.ts";

@@ -5,10 +5,10 @@
 import { createSHA256, type IHasher } from "hash-wasm";
 import { joinBytes, utf8 } from "../../base/bytes.ts";
 import { SIGNED_HOST } from "../../node/console/about.ts";
-import { REGION, type S3Credentials } from "../../s3/api/auth/keys.ts";
-import { ALGORITHM, amzTime, canonicalRequest, UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { IF_SETTING_HEADER, NO_SETTING } from "../../s3/api/buckets/setting-json.ts";
-import { encodePath, uriEncode } from "../../s3/api/request.ts";
+import { REGION, type S3Credentials } from "../../s3/policy/keys.ts";
+import { encodePath, uriEncode } from "../../s3/protocol/request.ts";
+import { ALGORITHM, amzTime, canonicalRequest, UNSIGNED_PAYLOAD } from "../../s3/protocol/sigv4.ts";
 
 export type StringMap = Readonly<Record<string, string>>;
 export type SigningKeys = S3Credentials & { readonly sessionToken?: string | undefined };

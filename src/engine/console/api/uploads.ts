@@ -4,7 +4,7 @@
  */
 import { Semaphore } from "../../base/semaphore.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
-import { KEEP_HEADER } from "../../s3/api/request.ts";
+import { KEEP_HEADER } from "../../s3/protocol/request.ts";
 import { messageOf, refresh, SharedState } from "../parts/state.ts";
 import { RequestFailure } from "./send.ts";
 import { type ConsoleCall, callS3, fetchXml, requireSession, session } from "./session.ts";

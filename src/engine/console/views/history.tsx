@@ -4,7 +4,7 @@
 import type { JSX } from "preact";
 import { escapeLine, shellQuote, sizeText } from "../../base/text.ts";
 import { downloadNameOf } from "../../node/console/about.ts";
-import type { AuditRecord } from "../../s3/audit/record.ts";
+import type { AuditRecord } from "../../s3/metadata/audit/record.ts";
 import { deleteEntries, listPage, type ObjectEntry, restoreVersion } from "../api/objects.ts";
 import { RequestFailure } from "../api/send.ts";
 import { callS3, fetchAbout, nullIfNotFound } from "../api/session.ts";

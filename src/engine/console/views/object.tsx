@@ -5,8 +5,8 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { escapeText, roundedDuration, sizeText } from "../../base/text.ts";
 import { ENCODING_HEADER, SAFE_IMAGE_TYPE, TYPE_HEADER } from "../../node/console/about.ts";
-import { encodePath, uriEncode } from "../../s3/api/request.ts";
 import { reasonText } from "../../s3/api/survey/answer.ts";
+import { encodePath, uriEncode } from "../../s3/protocol/request.ts";
 import { RequestFailure } from "../api/send.ts";
 import {
   callS3,

@@ -3,9 +3,9 @@
  */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { BUILT_IN_POLICIES, parseNamedPolicy } from "../../s3/api/access/named-policy.ts";
-import { isBucketName } from "../../s3/api/request.ts";
 import { checkName } from "../../s3/identity/credentials.ts";
+import { BUILT_IN_POLICIES, parseNamedPolicy } from "../../s3/policy/named-policy.ts";
+import { isBucketName } from "../../s3/protocol/request.ts";
 import { listPolicies } from "../api/identities.ts";
 import { callOperation } from "../api/session.ts";
 import { ifSettingIs, type StringMap } from "../api/sign.ts";

@@ -5,9 +5,7 @@
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasDuplicateKey } from "../../base/json-text.ts";
-import { parsePolicy } from "../../s3/api/access/policy.ts";
 import { SCHEMAS } from "../../s3/api/body/xml-schemas.ts";
-import { checkPlace, placePrefixOf } from "../../s3/api/buckets/place.ts";
 import {
   describeCorsRule,
   describeDefaultOrigins,
@@ -19,7 +17,9 @@ import {
 } from "../../s3/api/buckets/rule-words.ts";
 import { jsonToXml, xmlToJson } from "../../s3/api/buckets/setting-json.ts";
 import { checkOrigin, withExpiry, withPublicReading } from "../../s3/api/buckets/simple-rules.ts";
-import { checkKey } from "../../s3/api/request.ts";
+import { checkPlace, placePrefixOf } from "../../s3/policy/place.ts";
+import { parsePolicy } from "../../s3/policy/policy.ts";
+import { checkKey } from "../../s3/protocol/request.ts";
 import { listPage } from "../api/objects.ts";
 import { readXml } from "../api/read-xml.ts";
 import { callS3, fetchXml, nullIfNotFound } from "../api/session.ts";

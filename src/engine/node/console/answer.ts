@@ -16,10 +16,10 @@ import {
   textAnswer,
 } from "../../http/types.ts";
 import { isLoopback } from "../../os/endpoint.ts";
-import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { Payload } from "../../s3/api/body/payload.ts";
-import { S3Error } from "../../s3/api/errors.ts";
-import type { S3Request, S3Response } from "../../s3/api/request.ts";
+import { S3Error } from "../../s3/protocol/errors.ts";
+import type { S3Request, S3Response } from "../../s3/protocol/request.ts";
+import { UNSIGNED_PAYLOAD } from "../../s3/protocol/sigv4.ts";
 import { answerFile } from "../page/files.ts";
 import { ADMIN_API, type ConsoleInfo } from "./about.ts";
 import { forGateway, relayS3, relaySignIn } from "./relay.ts";

@@ -5,14 +5,14 @@
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { parseXml } from "../../s3/api/body/xml.ts";
-import type { ResponseHead } from "../../s3/api/data/plans.ts";
+import type { ResponseHead } from "../../s3/protocol/plans.ts";
 import {
   encodePath,
   parseQuery,
   type S3Request,
   type S3Response,
   uriEncode,
-} from "../../s3/api/request.ts";
+} from "../../s3/protocol/request.ts";
 import {
   downloadNameOf,
   ENCODING_HEADER,

@@ -40,7 +40,7 @@ import {
 import { judgeTls, type SchemedReply } from "../../operations/join/protection.ts";
 import { random } from "../../os/random.ts";
 import type { NoReply, PollRound } from "../../paxos/cluster/founding.ts";
-import { seal, unseal } from "../../s3/api/data/cipher.ts";
+import { seal, unseal } from "../../s3/protocol/cipher.ts";
 import type { Peer } from "./settings.ts";
 
 export const JOIN_PATH = "/join";

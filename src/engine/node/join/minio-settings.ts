@@ -11,10 +11,10 @@ import { WEBHOOK_VARIABLES, webhooksFromVariables } from "../../config/webhook-c
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../../os/endpoint.ts";
 import { KEY_FILE_LIMIT, readText } from "../../os/read-whole.ts";
 import { type Presets, parseBuckets } from "../../s3/admin/presets.ts";
-import { REGION, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import type { MinioMode } from "../../s3/api/call.ts";
-import { isBucketName } from "../../s3/api/request.ts";
 import { credentialsIn } from "../../s3/identity/credentials.ts";
+import { REGION, type S3Credentials } from "../../s3/policy/keys.ts";
+import { isBucketName } from "../../s3/protocol/request.ts";
 import { FIXED_PORTS } from "../directory/cluster-folder.ts";
 import { anyAddress, NODE_PORT_NAMES, parseListenHost, portOf } from "./listen.ts";
 import { chosenDir } from "./minio-drive.ts";

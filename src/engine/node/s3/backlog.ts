@@ -8,8 +8,8 @@ import type { Host } from "../../host/host.ts";
 import { gauge, type Metric, metric } from "../../http/metrics.ts";
 import { leaf, xmlResponse } from "../../s3/api/body/xml.ts";
 import type { TransitObserver } from "../../s3/api/data/transit.ts";
-import { slowDown } from "../../s3/api/errors.ts";
-import type { S3Response } from "../../s3/api/request.ts";
+import { slowDown } from "../../s3/protocol/errors.ts";
+import type { S3Response } from "../../s3/protocol/request.ts";
 
 /** Large bodies may fill only this part of the backlog, so that small ones do not wait behind them. */
 const LARGE_SHARE = 0.75;

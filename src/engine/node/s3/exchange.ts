@@ -8,8 +8,8 @@ import { invariant } from "../../base/invariant.ts";
 import { BodyReader } from "../../http/body.ts";
 import type { HttpHead } from "../../http/head.ts";
 import type { UploadClient } from "../../s3/api/data/jobs.ts";
-import { isSmallBody, type ResponseHead } from "../../s3/api/data/plans.ts";
-import { S3Error } from "../../s3/api/errors.ts";
+import { S3Error } from "../../s3/protocol/errors.ts";
+import { isSmallBody, type ResponseHead } from "../../s3/protocol/plans.ts";
 
 /** Received buffers from this size on are freed at once. A crowd of clients would outrun the garbage collector. */
 export const FREED_BYTES_MIN = 16 * 1_024;

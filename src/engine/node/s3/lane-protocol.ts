@@ -4,6 +4,9 @@
  */
 
 import type { ListedWait } from "../../base/waits.ts";
+import type { IoByteCounts } from "../../s3/chunks/lane.ts";
+import type { NewChunk } from "../../s3/chunks/transfer/writer.ts";
+import { S3Error, type S3ErrorData } from "../../s3/protocol/errors.ts";
 import type {
   IngestedBody,
   IngestPlan,
@@ -13,10 +16,7 @@ import type {
   SourcePlan,
   XmlList,
   XmlListRoot,
-} from "../../s3/api/data/plans.ts";
-import { S3Error, type S3ErrorData } from "../../s3/api/errors.ts";
-import type { IoByteCounts } from "../../s3/chunks/lane.ts";
-import type { NewChunk } from "../../s3/chunks/transfer/writer.ts";
+} from "../../s3/protocol/plans.ts";
 import type { SharedBacklog } from "./backlog.ts";
 import type { S3Client } from "./server.ts";
 

@@ -10,15 +10,12 @@ import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { type Future, spawn, toPromise } from "../../host/task.ts";
 import { random } from "../../os/random.ts";
-import { loadChecksums } from "../../s3/api/body/checksums.ts";
 import { parseListInWorker } from "../../s3/api/body/long-lists.ts";
 import { Download } from "../../s3/api/data/download.ts";
 import type { DataPath } from "../../s3/api/data/intake.ts";
 import { hashSpans, readRawSpans, storeBody } from "../../s3/api/data/jobs.ts";
-import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
 import { TransferSlots } from "../../s3/api/data/transfers.ts";
 import { divideTransitBudget, TransitBudget } from "../../s3/api/data/transit.ts";
-import { S3Error } from "../../s3/api/errors.ts";
 import { type S3Settings, SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import {
   ChunkLane,
@@ -26,6 +23,9 @@ import {
   type IoByteCounts,
   type LaneDeps,
 } from "../../s3/chunks/lane.ts";
+import { loadChecksums } from "../../s3/protocol/checksums.ts";
+import { S3Error } from "../../s3/protocol/errors.ts";
+import type { ReadPlan, ResponseHead } from "../../s3/protocol/plans.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import { limitUnsentBytes } from "../http/unsent-limit.ts";

@@ -18,8 +18,8 @@ import {
   CLOSED_ACLS_TEXT,
 } from "../../s3/api/access/acl-defaults.ts";
 import type { MinioMode } from "../../s3/api/call.ts";
-import type { S3Node } from "../../s3/chunks/node.ts";
 import { prefixes } from "../../s3/metadata/schema.ts";
+import type { S3Node } from "../../s3/service/node.ts";
 import type { EventLog } from "../events/event-log.ts";
 
 const STEP = "presets";

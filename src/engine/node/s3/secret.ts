@@ -10,7 +10,7 @@ import { ClusterSecret, SECRET_CHECK_MS } from "../../operations/cluster-secret.
 import { attempt } from "../../operations/tasks.ts";
 import { afterRest } from "../../os/beat.ts";
 import { random } from "../../os/random.ts";
-import type { S3Node } from "../../s3/chunks/node.ts";
+import type { S3Node } from "../../s3/service/node.ts";
 
 export const clusterSecretOf = (
   node: NodeConfig,

@@ -3,11 +3,11 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
+import { bucketNamed } from "../api/usage.ts";
 import { readBarrier } from "../chunks/deps.ts";
-import type { S3Node } from "../chunks/node.ts";
 import { ACCESS_FORMAT } from "../metadata/format.ts";
 import { rowKeys } from "../metadata/schema.ts";
-import { bucketNamed } from "./usage.ts";
+import type { S3Node } from "../service/node.ts";
 
 type Allowance = Readonly<
   Record<"isAllowedInCluster" | "isAllowedInBucket" | "isBucketReduced", boolean>

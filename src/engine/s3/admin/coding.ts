@@ -6,8 +6,8 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import { storageClassOf } from "../api/objects/attributes.ts";
+import { bucketNamed } from "../api/usage.ts";
 import { readBarrier } from "../chunks/deps.ts";
-import type { S3Node } from "../chunks/node.ts";
 import { codingTotalsIn, layoutRulesIn } from "../metadata/chunk-table.ts";
 import { codeName, codeOf, shardCountOf } from "../metadata/codes.ts";
 import { codesOfClass, copyCountAmong } from "../metadata/layout.ts";
@@ -19,8 +19,8 @@ import {
   lacksFilesOn,
   sparesOf,
 } from "../metadata/spread-counts.ts";
+import type { S3Node } from "../service/node.ts";
 import type { CodingSummary } from "./coding-summary.ts";
-import { bucketNamed } from "./usage.ts";
 
 export function codingSummaryOf({ converter }: S3Node, rows: S3Rows): CodingSummary {
   const rules = layoutRulesIn(rows);

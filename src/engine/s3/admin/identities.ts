@@ -4,8 +4,6 @@
  */
 
 import { type Task, toPromise } from "../../host/task.ts";
-import { openIssuer } from "../api/auth/web-identity.ts";
-import { S3Error } from "../api/errors.ts";
 import { ProviderFailure } from "../api/sign-in/provider.ts";
 import type { SignIn } from "../api/sign-in/sign-in.ts";
 import { applyDeclaration, type DeclarationMode, declarationIn } from "../identity/declaration.ts";
@@ -18,6 +16,8 @@ import {
 import { issuerNamed, revokeSubject } from "../identity/issuers.ts";
 import type { GroupRow } from "../metadata/identities.ts";
 import type { IssuerRow, RoleRow } from "../metadata/issuers.ts";
+import { openIssuer } from "../policy/web-identity.ts";
+import { S3Error } from "../protocol/errors.ts";
 import type { S3Admin } from "./routes.ts";
 
 type Named = { readonly name: string };

@@ -3,13 +3,6 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import {
-  ALL_RIGHTS,
-  isAccessKey,
-  KEY_RANDOM_BYTES,
-  makeCredentials,
-  type S3Credentials,
-} from "../api/auth/keys.ts";
 import { settingDigestOf } from "../api/buckets/if-setting.ts";
 import { readBarrier, scanPages } from "../chunks/deps.ts";
 import { credentialsIn, isLine } from "../identity/credentials.ts";
@@ -30,6 +23,13 @@ import {
   prefixes,
   rowKeys,
 } from "../metadata/schema.ts";
+import {
+  ALL_RIGHTS,
+  isAccessKey,
+  KEY_RANDOM_BYTES,
+  makeCredentials,
+  type S3Credentials,
+} from "../policy/keys.ts";
 import { editorOf } from "./identities.ts";
 import type { S3Admin } from "./routes.ts";
 

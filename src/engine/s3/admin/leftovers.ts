@@ -5,12 +5,12 @@
 import { fromUtf8 } from "../../base/bytes.ts";
 import { shellQuote } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
-import { ALL_RIGHTS, PRESET_KEY_NAME } from "../api/auth/keys.ts";
 import { findBucket } from "../api/call.ts";
 import { type S3Deps, scanPages } from "../chunks/deps.ts";
 import { issuerKeys, issuerRow, roleRow } from "../metadata/issuers.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
+import { ALL_RIGHTS, PRESET_KEY_NAME } from "../policy/keys.ts";
 import { ACCESS_TRAITS, type Presets, traitSetting } from "./presets.ts";
 
 /** The Compose file of 0.5.0 made this key with a published secret. */

@@ -11,7 +11,6 @@ import type { Health } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
 import { rejectFields } from "../../http/writes.ts";
 import { restartAudit } from "../api/audit/restart.ts";
-import { type Keyring, REGION, type S3Credentials } from "../api/auth/keys.ts";
 import { type ResealReport, reseal } from "../api/data/reseal.ts";
 import type { S3Gateway } from "../api/gateway.ts";
 import {
@@ -23,15 +22,16 @@ import {
 import type { S3Deps } from "../chunks/deps.ts";
 import { type CollectReport, emptyGcReport } from "../chunks/garbage/collector.ts";
 import type { ExpiryReport } from "../chunks/garbage/expiry.ts";
-import type { S3Node } from "../chunks/node.ts";
 import { emptyCensus, type HolderCensus } from "../chunks/repair/census.ts";
 import type { LostObjects } from "../chunks/repair/lost.ts";
 import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
-import { type SubscriberLag, subscriberLags } from "../feed/read.ts";
+import { type SubscriberLag, subscriberLags } from "../metadata/feed/read.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
 import type { ChunkSpreads } from "../metadata/spread-counts.ts";
 import { spreadsIn } from "../metadata/spreads.ts";
+import { type Keyring, REGION, type S3Credentials } from "../policy/keys.ts";
+import type { S3Node } from "../service/node.ts";
 import { codingSummaryOf, countLacking } from "./coding.ts";
 import type { CodingSummary } from "./coding-summary.ts";
 

@@ -6,28 +6,28 @@
 import { toPromise } from "../../host/task.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { LogClient } from "../audit/log-client.ts";
-import { auditOf } from "../audit/trail.ts";
-import type { S3Node } from "../chunks/node.ts";
+import { auditOf } from "../metadata/audit/trail.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import type { RowGuard, S3Rows } from "../metadata/rows.ts";
 import { type Audit, type Bucket, bucketRow, rowKeys, versionOf } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
-import type { AclDefaults } from "./access/acl-defaults.ts";
-import { findKey } from "./auth/find-key.ts";
-import type { AccessKey, Keyring } from "./auth/keys.ts";
-import { UNSIGNED_PAYLOAD } from "./auth/sigv4.ts";
-import { Payload } from "./body/payload.ts";
-import { parseXml, type XmlElement } from "./body/xml.ts";
-import type { DataPath } from "./data/intake.ts";
-import type { ChunkSigning, LaneJobs } from "./data/plans.ts";
-import { leaderError, S3Error } from "./errors.ts";
+import type { AccessKey, Keyring } from "../policy/keys.ts";
+import { leaderError, S3Error } from "../protocol/errors.ts";
+import type { ChunkSigning, LaneJobs } from "../protocol/plans.ts";
 import {
   encodePath,
   isBucketName,
   type RequestTarget,
   type S3Request,
   uriDecode,
-} from "./request.ts";
+} from "../protocol/request.ts";
+import { UNSIGNED_PAYLOAD } from "../protocol/sigv4.ts";
+import type { S3Node } from "../service/node.ts";
+import type { AclDefaults } from "./access/acl-defaults.ts";
+import { findKey } from "./auth/find-key.ts";
+import { Payload } from "./body/payload.ts";
+import { parseXml, type XmlElement } from "./body/xml.ts";
+import type { DataPath } from "./data/intake.ts";
 
 export const XML_BYTES_MAX = 256 * 1_024;
 /** The body limit for a CompleteMultipartUpload with 10,000 checksums, or a DeleteObjects with 1,000 long keys. */

@@ -3,7 +3,7 @@
  * `cairn env`, `up --run`, `s3 bucket share` and the console all take them from here.
  */
 import { shellQuote } from "../../base/text.ts";
-import { REGION } from "./auth/keys.ts";
+import { REGION } from "../policy/keys.ts";
 
 /** Variables that belong to another key, and would spoil this one. */
 export const SESSION_VARIABLES = [

@@ -11,26 +11,8 @@ import { toPromise } from "../../host/task.ts";
 import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
 import { awaitFreshness } from "../chunks/deps.ts";
-import type { S3Node } from "../chunks/node.ts";
-import { dropBarredAcl } from "./access/barred-acl.ts";
-import { fetchAgreedTime, policyNeedsTime, timeForExpiry } from "./access/context.ts";
-import { hideMissingBucket, mayCreateBucket } from "./access/key-rights.ts";
-import { Permissions } from "./access/permissions.ts";
-import { logRefusal, logSignInRefusal } from "./auth/access-lines.ts";
-import { AUTH_PARAMETERS, parseSignature, type SignatureClaim } from "./auth/auth.ts";
-import { authenticate, canExpire, refuseExpiredKey } from "./auth/caller.ts";
-import type { Keyring } from "./auth/keys.ts";
-import { answerSts, isStsCall, stsErrorResponse } from "./auth/sts.ts";
-import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
-import { corsHeaders, stsCorsHeaders } from "./buckets/cors.ts";
-import { ListBudget } from "./buckets/list-budget.ts";
-import { findBucket, S3Call, type S3Services } from "./call.ts";
-import { startDownload } from "./data/object-data.ts";
-import { TransferSlots } from "./data/transfers.ts";
-import { asS3Error, S3Error } from "./errors.ts";
-import { healthCheckIn } from "./minio.ts";
-import { adminErrorResponse, adminRouteOf } from "./minio-admin/routes.ts";
-import { keepAttributes } from "./objects/replacement.ts";
+import type { Keyring } from "../policy/keys.ts";
+import { asS3Error, S3Error } from "../protocol/errors.ts";
 import {
   headerValue,
   hostNameOf,
@@ -40,10 +22,28 @@ import {
   type RequestTarget,
   type S3Request,
   type S3Response,
-} from "./request.ts";
+} from "../protocol/request.ts";
+import { refuseUnsupported } from "../protocol/unsupported.ts";
+import type { S3Node } from "../service/node.ts";
+import { dropBarredAcl } from "./access/barred-acl.ts";
+import { fetchAgreedTime, policyNeedsTime, timeForExpiry } from "./access/context.ts";
+import { hideMissingBucket, mayCreateBucket } from "./access/key-rights.ts";
+import { Permissions } from "./access/permissions.ts";
+import { logRefusal, logSignInRefusal } from "./auth/access-lines.ts";
+import { AUTH_PARAMETERS, parseSignature, type SignatureClaim } from "./auth/auth.ts";
+import { authenticate, canExpire, refuseExpiredKey } from "./auth/caller.ts";
+import { answerSts, isStsCall, stsErrorResponse } from "./auth/sts.ts";
+import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
+import { corsHeaders, stsCorsHeaders } from "./buckets/cors.ts";
+import { ListBudget } from "./buckets/list-budget.ts";
+import { findBucket, S3Call, type S3Services } from "./call.ts";
+import { startDownload } from "./data/object-data.ts";
+import { TransferSlots } from "./data/transfers.ts";
+import { healthCheckIn } from "./minio.ts";
+import { adminErrorResponse, adminRouteOf } from "./minio-admin/routes.ts";
+import { keepAttributes } from "./objects/replacement.ts";
 import { routeOf, type S3Route } from "./routes.ts";
 import type { SignIn } from "./sign-in/sign-in.ts";
-import { refuseUnsupported } from "./unsupported.ts";
 
 export type GatewayOptions = {
   /** Whether reads wait for the leader's newest version. A request may ask for the other mode. */

@@ -3,9 +3,9 @@
  * may have that name too.
  */
 
+import { S3Error } from "../protocol/errors.ts";
+import type { RequestTarget } from "../protocol/request.ts";
 import type { S3Call } from "./call.ts";
-import { S3Error } from "./errors.ts";
-import type { RequestTarget } from "./request.ts";
 
 /** Returns the health check that a request names, or null. A request with credentials is for an object. */
 export function healthCheckIn(

@@ -3,14 +3,14 @@
  */
 
 import { toPromise } from "../../host/task.ts";
-import { readUsage, type UsagePage } from "../admin/usage.ts";
 import { keyRow, rowKeys } from "../metadata/schema.ts";
-import { NO_MATCH, plainTextOf } from "./access/patterns.ts";
+import type { KeyIdentity } from "../policy/keys.ts";
+import { NO_MATCH, plainTextOf } from "../policy/patterns.ts";
+import { S3Error } from "../protocol/errors.ts";
+import type { S3Response } from "../protocol/request.ts";
 import { Permissions } from "./access/permissions.ts";
-import type { KeyIdentity } from "./auth/keys.ts";
 import type { S3Call } from "./call.ts";
-import { S3Error } from "./errors.ts";
-import type { S3Response } from "./request.ts";
+import { readUsage, type UsagePage } from "./usage.ts";
 
 /** A bucket's usage. Unless `isComplete`, the counts are lower bounds. */
 export type BucketTotals = Omit<UsagePage, "next"> & { readonly isComplete: boolean };

@@ -4,8 +4,11 @@
  */
 
 import type { SettingName } from "../metadata/schema.ts";
+import type { Action } from "../policy/actions.ts";
+import { notImplemented, S3Error } from "../protocol/errors.ts";
+import type { RequestTarget, S3Response } from "../protocol/request.ts";
+import { isRefusedParameter } from "../protocol/unsupported.ts";
 import { getAcl, putBucketAcl, putObjectAcl } from "./access/acl-operations.ts";
-import type { Action } from "./access/actions.ts";
 import {
   getOwnership,
   getPolicy,
@@ -35,7 +38,6 @@ import { getLifecycle, putLifecycle } from "./buckets/lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./buckets/list.ts";
 import type { S3Call } from "./call.ts";
 import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
-import { notImplemented, S3Error } from "./errors.ts";
 import { listen } from "./events/listen.ts";
 import { getNotification, putNotification } from "./events/rules.ts";
 import {
@@ -66,9 +68,7 @@ import {
 } from "./objects/object-write.ts";
 import { postObject } from "./objects/post.ts";
 import { getGrants, getUsage } from "./own-operations.ts";
-import type { RequestTarget, S3Response } from "./request.ts";
 import { surveyAccess } from "./survey/survey.ts";
-import { isRefusedParameter } from "./unsupported.ts";
 
 /**
  * The action that the caller must be allowed, or one of these: `key`: any valid access key. `any`: any

@@ -8,6 +8,7 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { commit, type S3Deps, scanPages } from "../chunks/deps.ts";
 import { type LocatedVersion, locateData } from "../chunks/transfer/reader.ts";
+import { auditOf, hasAuditRecord } from "../metadata/audit/trail.ts";
 import type { AdoptedVersion } from "../metadata/commands.ts";
 import { type ListQuery, listVersions } from "../metadata/listing.ts";
 import { findVersion } from "../metadata/objects.ts";
@@ -22,7 +23,6 @@ import {
   rowKeys,
   versionIdOf,
 } from "../metadata/schema.ts";
-import { auditOf, hasAuditRecord } from "./trail.ts";
 
 const PAGE_VERSIONS = 256;
 /** A batch of hashed versions is committed once it has this many parts, or `READ_BYTES_MAX` bytes. */

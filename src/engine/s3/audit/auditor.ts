@@ -3,9 +3,10 @@
  * I/O. It carries them across a restart of the audit, and compares them with those of an earlier audit
  * whose history the bucket no longer has.
  */
+
+import { type AuditRecord, VERSION_OPS } from "../metadata/audit/record.ts";
 import { AuditChain, type ChainState, newChainState } from "./chain.ts";
 import { type AuditFindings, type FindingKind, versionName } from "./findings.ts";
-import { type AuditRecord, VERSION_OPS } from "./record.ts";
 import { isWeakened, type LockRules, lockAfter, whyStillRetained } from "./retention.ts";
 import {
   differenceOf,

@@ -4,10 +4,10 @@
 import { fromUtf8 } from "../../base/bytes.ts";
 import type { View } from "../../paxos/services/view.ts";
 import { prefixEnd } from "../../store/keys.ts";
+import { parseRecord } from "../metadata/audit/record.ts";
+import { auditOf } from "../metadata/audit/trail.ts";
 import { RAW_CODEC, type S3Rows } from "../metadata/rows.ts";
 import { keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
-import { parseRecord } from "./record.ts";
-import { auditOf } from "./trail.ts";
 
 const BUCKET_COUNT_MAX = 1_000;
 const LISTED_COUNT_MAX = 100;

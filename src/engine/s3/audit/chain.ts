@@ -2,8 +2,15 @@
  * Checks that a bucket's records form one chain, and matches them with the leaves in the log, without
  * any I/O. It goes on after a finding, since the later records still tell what the bucket should hold.
  */
+
+import {
+  type AuditLeaf,
+  type AuditRecord,
+  auditHash,
+  isAuditId,
+  parseRecord,
+} from "../metadata/audit/record.ts";
 import { type AuditFindings, type FindingKind, versionName } from "./findings.ts";
-import { type AuditLeaf, type AuditRecord, auditHash, isAuditId, parseRecord } from "./record.ts";
 
 export type ChainState = {
   readonly bucket: string;

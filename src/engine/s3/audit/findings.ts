@@ -3,7 +3,7 @@
  * file keeps the accepted fingerprints (`marks`), so a difference that changes is reported again.
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
-import { auditHash } from "./record.ts";
+import { auditHash } from "../metadata/audit/record.ts";
 
 /** The kinds of audit finding. `gone`, `different`, `new` and `lock` concern one object version. */
 export type FindingKind = "gone" | "different" | "new" | "lock" | "records" | "restart" | "log";

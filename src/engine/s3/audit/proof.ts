@@ -5,8 +5,14 @@
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type LogProof, parseProof } from "../../log/format/proof-file.ts";
+import {
+  type AuditRecord,
+  auditHash,
+  parseParts,
+  parseRecord,
+  verifyAuditLeaf,
+} from "../metadata/audit/record.ts";
 import type { Digest } from "../metadata/schema.ts";
-import { type AuditRecord, auditHash, parseParts, parseRecord, verifyAuditLeaf } from "./record.ts";
 
 const HEADER = "cairn/s3-proof@v1";
 

@@ -12,11 +12,11 @@ import type { Task } from "../../host/task.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { AUDIT_ITEMS_MAX, LEAF_COUNT_MAX } from "../../wire/s3-messages.ts";
 import { commit, type S3Deps } from "../chunks/deps.ts";
+import { auditHash, signLeaf } from "../metadata/audit/record.ts";
+import { auditOf } from "../metadata/audit/trail.ts";
 import { nextRowKey, RAW_CODEC, type S3Rows } from "../metadata/rows.ts";
 import { type Audit, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import type { LogClient } from "./log-client.ts";
-import { auditHash, signLeaf } from "./record.ts";
-import { auditOf } from "./trail.ts";
 
 /** The most leaves in flight: added to the log, but not yet published. */
 const WINDOW_COUNT = 8_192;

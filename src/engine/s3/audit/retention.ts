@@ -1,7 +1,7 @@
 /**
  * What the records say of a version's Object Lock, and whether a later record breaks it.
  */
-import type { AuditRecord } from "./record.ts";
+import type { AuditRecord } from "../metadata/audit/record.ts";
 
 /** The clocks of honest machines differ by no more than this. */
 export const CLOCK_SKEW_MS = 300_000;

@@ -2,7 +2,7 @@
  * The versions that a bucket's records add up to, by key and version ID. Most keys have one version,
  * and get no map of their own.
  */
-import type { AuditRecord } from "./record.ts";
+import type { AuditRecord } from "../metadata/audit/record.ts";
 import { isWeakened, lockAfter, type RecordedLock } from "./retention.ts";
 
 /** An existing object version, as the audit records describe it. */

@@ -2,8 +2,8 @@
  * The background work of audited buckets on one node. Only the leader does any.
  */
 import type { Future } from "../../host/task.ts";
-import type { S3Node } from "../chunks/node.ts";
 import { prefixes } from "../metadata/schema.ts";
+import type { S3Node } from "../service/node.ts";
 import { recordOldVersions, type VersionHasher } from "./adopt.ts";
 import type { LogClient } from "./log-client.ts";
 import { type AuditKeySource, AuditRelay } from "./relay.ts";

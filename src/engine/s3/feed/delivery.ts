@@ -6,10 +6,16 @@
 import { sleep } from "../../host/host.ts";
 import { forEachTask, type Task } from "../../host/task.ts";
 import type { S3Deps } from "../chunks/deps.ts";
+import {
+  changeAt,
+  changesFrom,
+  currentSubscriber,
+  feedOf,
+  type NumberedChange,
+} from "../metadata/feed/read.ts";
+import { FAILURE_LENGTH_MAX, type Subscriber } from "../metadata/feed/schema.ts";
 import { selectEvent, webhookBody } from "./events.ts";
 import { GAP_KEY, type HeldKey, HeldKeys } from "./held-keys.ts";
-import { changeAt, changesFrom, currentSubscriber, feedOf, type NumberedChange } from "./read.ts";
-import { FAILURE_LENGTH_MAX, type Subscriber } from "./schema.ts";
 
 /** The most requests in flight to one webhook. Retries get half, so that those that hang leave room. */
 export const WEBHOOK_WIDTH = 8;

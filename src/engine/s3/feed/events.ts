@@ -3,10 +3,10 @@
  * MinIO's additions (docs/reference/events.md).
  */
 import { lenientText } from "../../base/bytes.ts";
-import { uriEncode } from "../api/request.ts";
+import { GAP_EVENT, type NumberedChange, START_EVENT } from "../metadata/feed/read.ts";
+import type { EventRule } from "../metadata/feed/schema.ts";
 import { stampId } from "../metadata/schema.ts";
-import { GAP_EVENT, type NumberedChange, START_EVENT } from "./read.ts";
-import type { EventRule } from "./schema.ts";
+import { uriEncode } from "../protocol/request.ts";
 
 export type EventFilter = Omit<EventRule, "arn">;
 /** A change under the event name by which the rule `ruleId` has selected it. */

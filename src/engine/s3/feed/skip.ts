@@ -4,10 +4,16 @@
  * the keys that are left over.
  */
 import { pluralized } from "../../base/text.ts";
+import { isFailing, type Leftover, parseFailure } from "../metadata/feed/failure.ts";
+import {
+  changeAt,
+  GAP_EVENT,
+  type NumberedChange,
+  START_EVENT,
+  subscribersIn,
+} from "../metadata/feed/read.ts";
+import type { Subscriber } from "../metadata/feed/schema.ts";
 import type { S3Rows } from "../metadata/rows.ts";
-import { isFailing, type Leftover, parseFailure } from "./failure.ts";
-import { changeAt, GAP_EVENT, type NumberedChange, START_EVENT, subscribersIn } from "./read.ts";
-import type { Subscriber } from "./schema.ts";
 
 export type Skip =
   | {

@@ -7,15 +7,21 @@ import { EngineError } from "../../base/errors.ts";
 import { escapeLine } from "../../base/text.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { commit, type S3Deps } from "../chunks/deps.ts";
+import { COPY_SILENCE_MS_MAX, REPORTING_READER } from "../metadata/feed/copies.ts";
+import { isStopped, stoppedFailure } from "../metadata/feed/failure.ts";
+import { feedOf, subscribersIn } from "../metadata/feed/read.ts";
+import {
+  feedKeys,
+  feedRow,
+  SUBSCRIBERS_MAX,
+  type Subscriber,
+  SWEPT_COUNT_MAX,
+} from "../metadata/feed/schema.ts";
+import { keptFrom } from "../metadata/feed/write.ts";
 import { DAY_MS } from "../metadata/lifecycle.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
-import { COPY_SILENCE_MS_MAX, REPORTING_READER } from "./copies.ts";
 import { Delivery } from "./delivery.ts";
-import { isStopped, stoppedFailure } from "./failure.ts";
-import { feedOf, subscribersIn } from "./read.ts";
-import { feedKeys, feedRow, SUBSCRIBERS_MAX, type Subscriber, SWEPT_COUNT_MAX } from "./schema.ts";
-import { keptFrom } from "./write.ts";
 
 /** The period of `turn`. */
 export const FEED_TURN_MS = 1_000;

@@ -3,8 +3,8 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { isAccessKey, type S3Credentials } from "../api/auth/keys.ts";
-import { OWNER_ID } from "../api/unsupported.ts";
+import { isAccessKey, type S3Credentials } from "../policy/keys.ts";
+import { OWNER_ID } from "../protocol/unsupported.ts";
 
 /** The shortest secret key, as in MinIO. */
 const SECRET_BYTES_MIN = 8;

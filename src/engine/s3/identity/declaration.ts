@@ -5,8 +5,8 @@
 
 import { EngineError } from "../../base/errors.ts";
 import { isObject } from "../../base/shape.ts";
-import { BUILT_IN_POLICIES } from "../api/access/named-policy.ts";
-import { KEY_RANDOM_BYTES, makeCredentials } from "../api/auth/keys.ts";
+import { KEY_RANDOM_BYTES, makeCredentials } from "../policy/keys.ts";
+import { BUILT_IN_POLICIES } from "../policy/named-policy.ts";
 import {
   type AccountChange,
   type Directory,

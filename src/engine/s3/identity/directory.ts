@@ -7,10 +7,6 @@
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { shellQuote } from "../../base/text.ts";
-import { BUILT_IN_POLICIES, compactPolicy, parseForAnyUser } from "../api/access/named-policy.ts";
-import { Keyring, PRESET_KEY_NAME } from "../api/auth/keys.ts";
-import type { Random } from "../api/data/cipher.ts";
-import { S3Error } from "../api/errors.ts";
 import { DROPPED_KEY_NAME, isDroppedKey } from "../metadata/dropped-key.ts";
 import {
   type GroupRow,
@@ -32,6 +28,10 @@ import {
   POLICY_BYTES_MAX,
   rowKeys,
 } from "../metadata/schema.ts";
+import { Keyring, PRESET_KEY_NAME } from "../policy/keys.ts";
+import { BUILT_IN_POLICIES, compactPolicy, parseForAnyUser } from "../policy/named-policy.ts";
+import type { Random } from "../protocol/cipher.ts";
+import { S3Error } from "../protocol/errors.ts";
 import { checkName, credentialsIn, isLine } from "./credentials.ts";
 import { RowMap } from "./row-map.ts";
 

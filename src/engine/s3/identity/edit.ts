@@ -5,18 +5,18 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { hasClassCondition } from "../api/access/conditions.ts";
-import { parseForAnyUser } from "../api/access/named-policy.ts";
-import { allowedNamesIn } from "../api/access/policy.ts";
-import { policyTextOf } from "../api/access/settings.ts";
-import type { Keyring } from "../api/auth/keys.ts";
-import type { Random } from "../api/data/cipher.ts";
 import { presentMsIfKnown } from "../chunks/clock.ts";
 import { readBarrier, scanPages } from "../chunks/deps.ts";
-import type { S3Node } from "../chunks/node.ts";
 import { ACCESS_FORMAT } from "../metadata/format.ts";
 import { IDENTITY_WRITES_MAX, identityRevisionOf } from "../metadata/identities.ts";
 import { bucketRow, keyParts, prefixes } from "../metadata/schema.ts";
+import { hasClassCondition } from "../policy/conditions.ts";
+import type { Keyring } from "../policy/keys.ts";
+import { parseForAnyUser } from "../policy/named-policy.ts";
+import { allowedNamesIn } from "../policy/policy.ts";
+import { policyTextOf } from "../policy/settings.ts";
+import type { Random } from "../protocol/cipher.ts";
+import type { S3Node } from "../service/node.ts";
 import { Directory } from "./directory.ts";
 import { refuseDeclared, touchesIn } from "./owners.ts";
 

@@ -2,8 +2,8 @@
  * Refuses a new grant that would open nothing, which is a slip of whoever typed it.
  */
 import { EngineError } from "../../base/errors.ts";
-import { type Grant, parseGrant } from "../api/auth/keys.ts";
-import { oddityOf } from "../api/buckets/place.ts";
+import { type Grant, parseGrant } from "../policy/keys.ts";
+import { oddityOf } from "../policy/place.ts";
 
 function faultOf({ prefix, rights }: Grant): string | null {
   if (prefix === null) return null;

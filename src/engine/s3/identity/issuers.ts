@@ -5,14 +5,6 @@ import { X509Certificate } from "node:crypto";
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
-  admitsStrangers,
-  isPublicIssuer,
-  issuerUrlOf,
-  NARROW_ROLE_ADVICE,
-} from "../api/auth/admission.ts";
-import { type IssuerSecrets, openIssuer } from "../api/auth/web-identity.ts";
-import { seal } from "../api/data/cipher.ts";
-import {
   AUTHORITY_BYTES_MAX,
   BOUND_COUNT_MAX,
   CLAIM_BYTES_MAX,
@@ -26,6 +18,14 @@ import {
   URL_BYTES_MAX,
 } from "../metadata/issuers.ts";
 import { ATTACHED_COUNT_MAX } from "../metadata/schema.ts";
+import {
+  admitsStrangers,
+  isPublicIssuer,
+  issuerUrlOf,
+  NARROW_ROLE_ADVICE,
+} from "../policy/admission.ts";
+import { type IssuerSecrets, openIssuer } from "../policy/web-identity.ts";
+import { seal } from "../protocol/cipher.ts";
 import { isLine } from "./credentials.ts";
 import { type Change, checkCount, type Directory } from "./directory.ts";
 

@@ -4,8 +4,8 @@
  */
 import { shellQuote } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
-import type { S3Node } from "../chunks/node.ts";
 import type { KeyRow } from "../metadata/schema.ts";
+import type { S3Node } from "../service/node.ts";
 import type { Declaration } from "./declaration.ts";
 import { type Directory, IdentityError } from "./directory.ts";
 

@@ -5,8 +5,8 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
-import { PRESET_KEY_NAME } from "../api/auth/keys.ts";
 import { DROPPED_KEY_NAME } from "../metadata/dropped-key.ts";
+import { PRESET_KEY_NAME } from "../policy/keys.ts";
 import { applyDeclaration, type Declaration, declarationIn } from "./declaration.ts";
 import { type AccountChange, type Directory, scratchDirectory } from "./directory.ts";
 import { deleteIssuer, NEW_ISSUER, NEW_ROLE } from "./issuers.ts";

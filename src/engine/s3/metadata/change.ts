@@ -6,7 +6,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { allMembers } from "../../paxos/cluster/cluster-map.ts";
-import { AuditTrail, type ChangeOrigin } from "../audit/trail.ts";
+import { AuditTrail, type ChangeOrigin } from "./audit/trail.ts";
 import { ChunkTable, clusterMapIn } from "./chunk-table.ts";
 import type { CommandOf } from "./commands.ts";
 import { manifestRow, type PartList } from "./manifest.ts";

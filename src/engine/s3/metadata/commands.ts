@@ -31,7 +31,7 @@ import {
   subscriberName,
   subscriberRef,
   WEBHOOKS_MAX,
-} from "../feed/schema.ts";
+} from "./feed/schema.ts";
 import { identityWrites } from "./identities.ts";
 import { partList } from "./manifest.ts";
 import type { RowGuard } from "./rows.ts";

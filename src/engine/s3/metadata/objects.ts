@@ -4,10 +4,10 @@
  * so that ListObjects never steps over them.
  */
 
-import { hasAuditRecord } from "../audit/trail.ts";
-import { recordChange } from "../feed/write.ts";
+import { hasAuditRecord } from "./audit/trail.ts";
 import { type KeyResult, type MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, CopySource, Deletion } from "./commands.ts";
+import { recordChange } from "./feed/write.ts";
 import {
   blockingLock,
   checkLockable,

@@ -9,19 +9,19 @@ import { invariant, unreachable } from "../../base/invariant.ts";
 import { CLOCK_VERSIONS_FROM } from "../../paxos/cluster/version-jump.ts";
 import type { CommandResult, PaxosService } from "../../paxos/services/services.ts";
 import { type AnswerOf, refused } from "../../wire/messages.ts";
-import { advanceLogCursors } from "../audit/trail.ts";
-import { ALL_BUCKETS } from "../feed/schema.ts";
+import { advanceLogCursors } from "./audit/trail.ts";
+import { endSharesOf } from "./bucket-shares.ts";
+import { isCommittable, MetadataTxn, NO_RESULT } from "./change.ts";
+import type { CommandOf, S3Command } from "./commands.ts";
+import { dateOf, decodeDated } from "./dated.ts";
+import { ALL_BUCKETS } from "./feed/schema.ts";
 import {
   advanceCursors,
   dropSubscribers,
   setWebhooks,
   subscribe,
   trimFeeds,
-} from "../feed/write.ts";
-import { endSharesOf } from "./bucket-shares.ts";
-import { isCommittable, MetadataTxn, NO_RESULT } from "./change.ts";
-import type { CommandOf, S3Command } from "./commands.ts";
-import { dateOf, decodeDated } from "./dated.ts";
+} from "./feed/write.ts";
 import { FIRST_RAISED_FORMAT, raiseFormat, S3_FORMAT } from "./format.ts";
 import { advanceGcCursor } from "./garbage.ts";
 import { isKeyEnded, writeIdentities } from "./identities.ts";

@@ -6,7 +6,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { auditHash, signLeaf } from "../../s3/audit/record.ts";
+import { auditHash, signLeaf } from "../../s3/metadata/audit/record.ts";
 import type { LifecycleRule } from "../../s3/metadata/lifecycle.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";

@@ -2,7 +2,7 @@
  * The verb `audit` of whole nodes, which follows a bucket's changes into the log.
  */
 import { EngineError } from "../../base/errors.ts";
-import { auditHash, parseRecord, verifyAuditLeaf } from "../../s3/audit/record.ts";
+import { auditHash, parseRecord, verifyAuditLeaf } from "../../s3/metadata/audit/record.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
 import { awaitOutcomes, bucketNamed } from "../s3/requests.ts";
 import type { S3Sim } from "../s3/simulation.ts";

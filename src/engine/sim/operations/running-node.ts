@@ -29,7 +29,7 @@ import { Zones } from "../../operations/zones.ts";
 import { allMembers } from "../../paxos/cluster/cluster-map.ts";
 import type { Reachability } from "../../paxos/cluster/reach.ts";
 import { S3Admin } from "../../s3/admin/routes.ts";
-import type { S3Node } from "../../s3/chunks/node.ts";
+import type { S3Node } from "../../s3/service/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { listVolumes } from "../../volume/operator/operator.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";

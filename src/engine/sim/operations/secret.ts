@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { sha256 } from "../../base/sha256.ts";
 import { sleep } from "../../host/host.ts";
 import { ClusterSecret } from "../../operations/cluster-secret.ts";
-import { KEY_BYTES } from "../../s3/api/data/cipher.ts";
+import { KEY_BYTES } from "../../s3/protocol/cipher.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import type { SimS3Host } from "../s3/node.ts";
 

@@ -6,11 +6,11 @@
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
-import { isBucketName } from "../../s3/api/request.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
 import { codingIn } from "../../s3/metadata/chunk-table.ts";
 import { nodesOf } from "../../s3/metadata/layout.ts";
 import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX, prefixes } from "../../s3/metadata/schema.ts";
+import { isBucketName } from "../../s3/protocol/request.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";

@@ -15,15 +15,20 @@ import { Auditor, newAuditorState } from "../../s3/audit/auditor.ts";
 import { compareVersions, type VersionListingEntry } from "../../s3/audit/comparison.ts";
 import { AuditFindings, versionName } from "../../s3/audit/findings.ts";
 import { LogClient } from "../../s3/audit/log-client.ts";
-import { auditHash, objectDigest, PieceHasher, verifyAuditLeaf } from "../../s3/audit/record.ts";
-import { auditOf } from "../../s3/audit/trail.ts";
 import { startAuditWork } from "../../s3/audit/work.ts";
-import type { S3Node } from "../../s3/chunks/node.ts";
 import { chunkSpans, type LocatedVersion, locateData } from "../../s3/chunks/transfer/reader.ts";
+import {
+  auditHash,
+  objectDigest,
+  PieceHasher,
+  verifyAuditLeaf,
+} from "../../s3/metadata/audit/record.ts";
+import { auditOf } from "../../s3/metadata/audit/trail.ts";
 import { listVersions } from "../../s3/metadata/listing.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { type Audit, type Digest, rowKeys, versionIdOf } from "../../s3/metadata/schema.ts";
+import type { S3Node } from "../../s3/service/node.ts";
 import type { Answer, RequestOf } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";

@@ -14,11 +14,9 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBytes, prng } from "../../base/prng.ts";
 import { escapeLine } from "../../base/text.ts";
 import { type Task, until } from "../../host/task.ts";
-import { ciphertextSpan } from "../../s3/api/data/cipher.ts";
-import { auditHash } from "../../s3/audit/record.ts";
 import { awaitFreshness, type Consistency, commit } from "../../s3/chunks/deps.ts";
-import type { S3Node } from "../../s3/chunks/node.ts";
 import { chunkSpans, readManifestParts } from "../../s3/chunks/transfer/reader.ts";
+import { auditHash } from "../../s3/metadata/audit/record.ts";
 import { codingIn } from "../../s3/metadata/chunk-table.ts";
 import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
 import { S3_FORMAT } from "../../s3/metadata/format.ts";
@@ -39,6 +37,8 @@ import {
   versionOf,
 } from "../../s3/metadata/schema.ts";
 import type { CommitResult } from "../../s3/metadata/service.ts";
+import { ciphertextSpan } from "../../s3/protocol/cipher.ts";
+import type { S3Node } from "../../s3/service/node.ts";
 import { noting, taskWaits, unstartedNote } from "../waiting/follow.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 import {

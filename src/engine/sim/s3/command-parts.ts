@@ -2,10 +2,10 @@
  * The fields that the S3 commands of simulated clients share, and what those need to know of a bucket.
  */
 
-import { auditOf } from "../../s3/audit/trail.ts";
-import type { S3Node } from "../../s3/chunks/node.ts";
+import { auditOf } from "../../s3/metadata/audit/trail.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { keyParts, prefixes } from "../../s3/metadata/schema.ts";
+import type { S3Node } from "../../s3/service/node.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 
 export const NO_ATTRIBUTES = {

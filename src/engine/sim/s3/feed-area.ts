@@ -3,7 +3,7 @@
  */
 import { pluralized } from "../../base/text.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
-import { subscriberLags } from "../../s3/feed/read.ts";
+import { subscriberLags } from "../../s3/metadata/feed/read.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, defineArea, type Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";

@@ -8,8 +8,8 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { subscriberLags } from "../../s3/feed/read.ts";
 import { deletionOf } from "../../s3/metadata/commands.ts";
+import { subscriberLags } from "../../s3/metadata/feed/read.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { prefixes, stampText } from "../../s3/metadata/schema.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";

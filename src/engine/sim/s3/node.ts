@@ -27,8 +27,8 @@ import {
   type LaneDeps,
   type MainChunkCalls,
 } from "../../s3/chunks/lane.ts";
-import { S3Node } from "../../s3/chunks/node.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
+import { S3Node } from "../../s3/service/node.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { escapeLine, pluralized, sizeText } from "../../base/text.ts";
-import { readUsage, type UsagePage } from "../../s3/admin/usage.ts";
+import { readUsage, type UsagePage } from "../../s3/api/usage.ts";
 import { emptyGcReport } from "../../s3/chunks/garbage/collector.ts";
 import { newRepairReport } from "../../s3/chunks/repair/repair.ts";
 import { codingIn } from "../../s3/metadata/chunk-table.ts";

@@ -3,10 +3,10 @@
  */
 
 import type { Task } from "../../host/task.ts";
-import type { S3Node } from "../../s3/chunks/node.ts";
 import type { ExpectedChunk, PendingWrite } from "../../s3/chunks/pending.ts";
 import type { ChunkMover } from "../../s3/chunks/transfer/mover.ts";
 import type { ChunkId, WrittenChunk } from "../../s3/metadata/schema.ts";
+import type { S3Node } from "../../s3/service/node.ts";
 import type { SimS3Host } from "./node.ts";
 
 export const simHostOf = ({ deps }: S3Node): SimS3Host => deps as SimS3Host;

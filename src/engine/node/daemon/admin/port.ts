@@ -55,7 +55,7 @@ import {
   revokeSessions,
 } from "../../../s3/admin/identities.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../../s3/admin/keys.ts";
-import { bucketNames, readUsage, setQuota } from "../../../s3/admin/usage.ts";
+import { bucketNames, readUsage, setQuota } from "../../../s3/api/usage.ts";
 import { commit } from "../../../s3/chunks/deps.ts";
 import { describeEvent } from "../../events/event.ts";
 import { joinRoute } from "../../join/admission.ts";

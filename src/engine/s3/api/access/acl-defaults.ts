@@ -5,7 +5,6 @@
 import { EngineError } from "../../../base/errors.ts";
 import { type Future, spawn, type Task } from "../../../host/task.ts";
 import { readBarrier, scanPages } from "../../chunks/deps.ts";
-import type { S3Node } from "../../chunks/node.ts";
 import { ACCESS_FORMAT, FORMAT_KEY, isS3FormatAllowed } from "../../metadata/format.ts";
 import { guardedWrite, identityRevisionOf } from "../../metadata/identities.ts";
 import { NO_VALUE, type S3Row, type S3Rows } from "../../metadata/rows.ts";
@@ -18,8 +17,9 @@ import {
   rowKeys,
   settingRow,
 } from "../../metadata/schema.ts";
-import { PRESET_KEY_NAME } from "../auth/keys.ts";
-import { ACLS_OFF, ACLS_ON, ownershipOf } from "./settings.ts";
+import { PRESET_KEY_NAME } from "../../policy/keys.ts";
+import { ACLS_OFF, ACLS_ON, ownershipOf } from "../../policy/settings.ts";
+import type { S3Node } from "../../service/node.ts";
 
 /** Whether ACLs were in force under the earlier release. */
 type EarlierAcls = "in force" | "ignored" | "unknown";

@@ -3,14 +3,6 @@
  * accepted if it says the same as one of them.
  */
 
-import { element, leaf, parseXml, type XmlElement, xmlResponse } from "../body/xml.ts";
-import { type S3Call, XML_BYTES_MAX } from "../call.ts";
-import { notImplemented, S3Error } from "../errors.ts";
-import { OWNER, ok } from "../objects/attributes.ts";
-import { checkVersionId, targetVersion } from "../objects/object-read.ts";
-import type { S3Response } from "../request.ts";
-import { OWNER_ID } from "../unsupported.ts";
-import { Permissions } from "./permissions.ts";
 import {
   type Acl,
   aclIn,
@@ -20,7 +12,15 @@ import {
   keptAcl,
   objectAclOf,
   storedAcl,
-} from "./settings.ts";
+} from "../../policy/settings.ts";
+import { notImplemented, S3Error } from "../../protocol/errors.ts";
+import type { S3Response } from "../../protocol/request.ts";
+import { OWNER_ID } from "../../protocol/unsupported.ts";
+import { element, leaf, parseXml, type XmlElement, xmlResponse } from "../body/xml.ts";
+import { type S3Call, XML_BYTES_MAX } from "../call.ts";
+import { OWNER, ok } from "../objects/attributes.ts";
+import { checkVersionId, targetVersion } from "../objects/object-read.ts";
+import { Permissions } from "./permissions.ts";
 
 const NO_ACLS =
   "The bucket honours no ACL. Publish with `cairn s3 bucket public BUCKET`, or turn ACLs on with `cairn s3 bucket acls BUCKET on`.";

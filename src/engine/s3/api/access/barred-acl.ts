@@ -2,10 +2,11 @@
  * A public ACL from a user who may not publish, under `cairn server`. MinIO ignores ACLs and has no
  * action for them, so such an application worked there, and its objects were private. They stay so.
  */
+
+import { aclIn } from "../../policy/settings.ts";
 import type { S3Call } from "../call.ts";
 import { keyAllows } from "./key-rights.ts";
 import { Permissions } from "./permissions.ts";
-import { aclIn } from "./settings.ts";
 
 /** Makes the ACL in the headers private if it is barred. `key` is the new object's, or empty for a new bucket. */
 export function dropBarredAcl(call: S3Call, headers: Map<string, string>, key: string): void {

@@ -5,12 +5,12 @@
 import { toPromise } from "../../../host/task.ts";
 import { presentMsIfKnown } from "../../chunks/clock.ts";
 import type { NameValues } from "../../metadata/schema.ts";
+import type { Condition, ConditionKey } from "../../policy/conditions.ts";
+import { policyOf } from "../../policy/settings.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { copySourceOf, uriEncode } from "../../protocol/request.ts";
 import { findBucket, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { unquoteEtag } from "../objects/attributes.ts";
-import { copySourceOf, uriEncode } from "../request.ts";
-import type { Condition, ConditionKey } from "./conditions.ts";
-import { policyOf } from "./settings.ts";
 
 const DAY_MS = 86_400_000;
 const TAGGING_HEADER = "x-amz-tagging";

@@ -4,10 +4,16 @@
  */
 import { findVersion } from "../../metadata/objects.ts";
 import type { Bucket, NameValues } from "../../metadata/schema.ts";
-import type { Right } from "../auth/keys.ts";
+import {
+  type Action,
+  denyingActions,
+  isObjectAction,
+  versionedAction,
+} from "../../policy/actions.ts";
+import type { Condition } from "../../policy/conditions.ts";
+import type { Right } from "../../policy/keys.ts";
+import type { Policy, Statement } from "../../policy/statement.ts";
 import type { S3Call } from "../call.ts";
-import { type Action, denyingActions, isObjectAction, versionedAction } from "./actions.ts";
-import type { Condition } from "./conditions.ts";
 import {
   conditionValues,
   isAboutGroups,
@@ -15,7 +21,6 @@ import {
   type PolicyContext,
   variesByObject,
 } from "./context.ts";
-import type { Policy, Statement } from "./statement.ts";
 import { isUnknown, type Supposition } from "./supposition.ts";
 
 export type Effect = "allow" | "deny" | null;

@@ -3,14 +3,14 @@
  * administer, and get temporary keys.
  */
 import { keyRow, rowKeys } from "../../metadata/schema.ts";
-import { grantsAllow, PRESET_KEY_NAME } from "../auth/keys.ts";
+import { type AccountAction, type Action, REQUIRED_RIGHT } from "../../policy/actions.ts";
+import { grantsAllow, PRESET_KEY_NAME } from "../../policy/keys.ts";
+import { aclIn, asksForAcls, OWNERSHIP_HEADER } from "../../policy/settings.ts";
+import type { Policy } from "../../policy/statement.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { flagIn, LOCK_ENABLED_HEADER } from "../lock/headers.ts";
-import { type AccountAction, type Action, REQUIRED_RIGHT } from "./actions.ts";
 import { type Effect, PolicyJudge } from "./judge.ts";
-import { aclIn, asksForAcls, OWNERSHIP_HEADER } from "./settings.ts";
-import type { Policy } from "./statement.ts";
 
 /** As in MinIO, a key sees a bucket if it may list the bucket's top level. */
 const TOP_LEVEL = { key: "", delimiter: "/" };

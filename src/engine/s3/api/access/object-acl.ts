@@ -4,8 +4,8 @@
  */
 import { findVersion } from "../../metadata/objects.ts";
 import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
+import { type Acl, aclIn, isWithheld, keptAcl, storedAcl } from "../../policy/settings.ts";
 import type { S3Call } from "../call.ts";
-import { type Acl, aclIn, isWithheld, keptAcl, storedAcl } from "./settings.ts";
 
 /** In a public bucket, a read has this header. It is `private` or `public-read`. */
 export const ACL_HEADER = "x-cairn-acl";

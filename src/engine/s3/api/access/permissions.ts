@@ -7,16 +7,14 @@
 import { findVersion } from "../../metadata/objects.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import type { Bucket } from "../../metadata/schema.ts";
-import { type Grant, grantFor, grantsAllow } from "../auth/keys.ts";
-import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
-import { type Action, denyingActions, REQUIRED_RIGHT, versionedAction } from "./actions.ts";
-import { variesByObject } from "./context.ts";
-import { type AccessCheck, type Effect, PolicyJudge } from "./judge.ts";
-import { formerNamesOf, isShortenedKept } from "./kept-names.ts";
-import { keySeesBucket } from "./key-rights.ts";
-import { shutsOutAnonymous } from "./policy.ts";
+import {
+  type Action,
+  denyingActions,
+  REQUIRED_RIGHT,
+  versionedAction,
+} from "../../policy/actions.ts";
+import { type Grant, grantFor, grantsAllow } from "../../policy/keys.ts";
+import { shutsOutAnonymous } from "../../policy/policy.ts";
 import {
   type Acl,
   aclIn,
@@ -27,8 +25,15 @@ import {
   keptAcl,
   objectAclOf,
   policyOf,
-} from "./settings.ts";
-import type { Policy, Statement } from "./statement.ts";
+} from "../../policy/settings.ts";
+import type { Policy, Statement } from "../../policy/statement.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { S3Call } from "../call.ts";
+import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
+import { variesByObject } from "./context.ts";
+import { type AccessCheck, type Effect, PolicyJudge } from "./judge.ts";
+import { formerNamesOf, isShortenedKept } from "./kept-names.ts";
+import { keySeesBucket } from "./key-rights.ts";
 
 /** The actions that no policy can deny the root key, so that a bad policy can always be replaced. */
 const ROOT_KEEPS: readonly Action[] = ["GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"];

@@ -6,14 +6,13 @@ import { tryFromUtf8 } from "../../../base/bytes.ts";
 import { toPromise } from "../../../host/task.ts";
 import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import { POLICY_BYTES_MAX, rowKeys } from "../../metadata/schema.ts";
-import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
-import type { S3Call, SettingCall } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import { flagIn } from "../lock/headers.ts";
-import { NO_CONTENT, ok } from "../objects/attributes.ts";
-import { type S3Response, uriEncode } from "../request.ts";
-import { hasClassCondition } from "./conditions.ts";
-import { isPublicPolicy, parsePolicy, rejectNoOpActions, shutsOutAnonymous } from "./policy.ts";
+import { hasClassCondition } from "../../policy/conditions.ts";
+import {
+  isPublicPolicy,
+  parsePolicy,
+  rejectNoOpActions,
+  shutsOutAnonymous,
+} from "../../policy/policy.ts";
 import {
   ACCESS_BLOCKS,
   ACLS_OFF,
@@ -26,7 +25,13 @@ import {
   ownershipOf,
   policyOf,
   policyTextOf,
-} from "./settings.ts";
+} from "../../policy/settings.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { type S3Response, uriEncode } from "../../protocol/request.ts";
+import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
+import type { S3Call, SettingCall } from "../call.ts";
+import { flagIn } from "../lock/headers.ts";
+import { NO_CONTENT, ok } from "../objects/attributes.ts";
 
 /**
  * A header of PutBucketPolicy for a restored policy, which may name access keys that do not exist

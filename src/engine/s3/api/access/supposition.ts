@@ -1,7 +1,7 @@
 /**
  * What is left open about a request that nobody has sent, so that the evaluator can say who could send it.
  */
-import { type Condition, isUserKey } from "./conditions.ts";
+import { type Condition, isUserKey } from "../../policy/conditions.ts";
 import { isWriteCondition } from "./context.ts";
 
 export type Supposition = {

@@ -2,8 +2,8 @@
  * Hashes data that was stored before its bucket was audited, or that a copy shares with its source.
  */
 import { fromUtf8 } from "../../../base/bytes.ts";
-import { parseRecord } from "../../audit/record.ts";
 import type { LocatedVersion } from "../../chunks/transfer/reader.ts";
+import { parseRecord } from "../../metadata/audit/record.ts";
 import { RAW_CODEC, type S3Rows } from "../../metadata/rows.ts";
 import {
   type Digest,
@@ -13,11 +13,11 @@ import {
   type S3Part,
   type Upload,
 } from "../../metadata/schema.ts";
+import { REWRITE_TOO_LARGE, S3Error } from "../../protocol/errors.ts";
 import { BODY_BYTES_MAX, findBucket, type S3Call, type S3Services } from "../call.ts";
 import { openDataKey } from "../data/encryption.ts";
 import { hashStream } from "../data/jobs.ts";
 import { type ObjectRead, prepareChunksRead, prepareRead } from "../data/object-data.ts";
-import { REWRITE_TOO_LARGE, S3Error } from "../errors.ts";
 
 const hashOf = (
   services: S3Services,

@@ -4,8 +4,8 @@
 import { ED25519_SEED_BYTES, publicKeyOf } from "../../../base/ed25519.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { Audit } from "../../metadata/schema.ts";
+import { seal } from "../../protocol/cipher.ts";
 import type { S3Services } from "../call.ts";
-import { seal } from "../data/cipher.ts";
 
 const CONTEXT = "cairn s3 audit key";
 

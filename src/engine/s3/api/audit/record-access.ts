@@ -2,8 +2,8 @@
  * Withholds audit records that reveal a lock, an ACL or a setting which the policy denies the caller.
  */
 import { fromUtf8 } from "../../../base/bytes.ts";
-import { type AuditRecord, parseRecord } from "../../audit/record.ts";
-import type { Action } from "../access/actions.ts";
+import { type AuditRecord, parseRecord } from "../../metadata/audit/record.ts";
+import type { Action } from "../../policy/actions.ts";
 import type { Permissions } from "../access/permissions.ts";
 
 /** Each read action, with the record operations and details that reveal the same information. */

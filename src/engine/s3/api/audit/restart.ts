@@ -4,9 +4,9 @@
  */
 import { EngineError } from "../../../base/errors.ts";
 import type { Task } from "../../../host/task.ts";
-import { auditOf } from "../../audit/trail.ts";
 import { readBarrier } from "../../chunks/deps.ts";
-import type { S3Node } from "../../chunks/node.ts";
+import { auditOf } from "../../metadata/audit/trail.ts";
+import type { S3Node } from "../../service/node.ts";
 import { findBucket, type S3Services } from "../call.ts";
 import { hasAuditKey, newAuditKey } from "./keys.ts";
 

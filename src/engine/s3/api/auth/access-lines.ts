@@ -3,10 +3,10 @@
  * the operator reads it, but it has no secret.
  */
 import type { AccessFields } from "../../../http/access.ts";
+import { NotAdmitted } from "../../policy/web-identity.ts";
+import type { S3Code, S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
-import type { S3Code, S3Error } from "../errors.ts";
 import { ProviderFailure } from "../sign-in/provider.ts";
-import { NotAdmitted } from "./web-identity.ts";
 
 const REFUSALS: readonly S3Code[] = [
   "AccessDenied",

@@ -5,16 +5,15 @@
  */
 
 import { sha256 } from "../../../base/sha256.ts";
-import type { Signer } from "../data/plans.ts";
-import { notImplemented, type S3Code, S3Error } from "../errors.ts";
+import { notImplemented, type S3Code, S3Error } from "../../protocol/errors.ts";
+import type { Signer } from "../../protocol/plans.ts";
 import {
   encodePath,
   type RequestTarget,
   type S3Request,
   uriDecode,
   uriEncode,
-} from "../request.ts";
-import { signatureV2, stringToSignV2 } from "./sigv2.ts";
+} from "../../protocol/request.ts";
 import {
   ALGORITHM,
   amzTime,
@@ -25,7 +24,8 @@ import {
   plainSpaced,
   stringToSign,
   UNSIGNED_PAYLOAD,
-} from "./sigv4.ts";
+} from "../../protocol/sigv4.ts";
+import { signatureV2, stringToSignV2 } from "./sigv2.ts";
 
 const EMPTY_HASH = sha256(new Uint8Array(0)).toHex();
 const SKEW_MS_MAX = 15 * 60_000;

@@ -3,14 +3,14 @@
  * and checks that the key has not expired.
  */
 import { rowKeys } from "../../metadata/schema.ts";
+import { isAccessKey } from "../../policy/keys.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { RequestTarget } from "../../protocol/request.ts";
+import { ALGORITHM, parseAmzTime, UNSIGNED_PAYLOAD } from "../../protocol/sigv4.ts";
 import { timeForExpiry } from "../access/context.ts";
 import { ANONYMOUS, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import type { RequestTarget } from "../request.ts";
 import { type SignatureClaim, sigV2Refused, verifyV2, verifyV4 } from "./auth.ts";
 import { checkKeyExpiry, findKey } from "./find-key.ts";
-import { isAccessKey } from "./keys.ts";
-import { ALGORITHM, parseAmzTime, UNSIGNED_PAYLOAD } from "./sigv4.ts";
 
 export const TOKEN_HEADER = "x-amz-security-token";
 

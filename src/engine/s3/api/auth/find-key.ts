@@ -13,18 +13,18 @@ import {
 } from "../../metadata/issuers.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { type Identity, keyRow, rowKeys } from "../../metadata/schema.ts";
-import { AttachedPolicies, parseNamedPolicy } from "../access/named-policy.ts";
-import type { Policy, PolicyUser } from "../access/statement.ts";
-import { S3Error } from "../errors.ts";
-import type { AccessKey, KeyIdentity, Keyring } from "./keys.ts";
-import { openSession, sessionSecretOf } from "./session.ts";
+import type { AccessKey, KeyIdentity, Keyring } from "../../policy/keys.ts";
+import { AttachedPolicies, parseNamedPolicy } from "../../policy/named-policy.ts";
+import type { Policy, PolicyUser } from "../../policy/statement.ts";
 import {
   issuerIdOf,
   openIssuer,
   policyTextNamed,
   presentPoliciesOf,
   type WebIdentity,
-} from "./web-identity.ts";
+} from "../../policy/web-identity.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { openSession, sessionSecretOf } from "./session.ts";
 
 /** The cache is emptied when the names and the policies of its entries reach this length. */
 const CACHED_LENGTH_MAX = 4 * 1_024 * 1_024;

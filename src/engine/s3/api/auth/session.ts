@@ -6,10 +6,10 @@
 
 import { createHmac } from "node:crypto";
 import { fromUtf8, utf8 } from "../../../base/bytes.ts";
-import { type Random, seal } from "../data/cipher.ts";
-import { S3Error } from "../errors.ts";
-import type { Keyring, S3Credentials } from "./keys.ts";
-import type { WebIdentity } from "./web-identity.ts";
+import type { Keyring, S3Credentials } from "../../policy/keys.ts";
+import type { WebIdentity } from "../../policy/web-identity.ts";
+import { type Random, seal } from "../../protocol/cipher.ts";
+import { S3Error } from "../../protocol/errors.ts";
 
 const TOKEN_LENGTH_MAX = 12 * 1_024;
 const BASE64URL = { alphabet: "base64url", omitPadding: true } as const;

@@ -4,9 +4,9 @@
  * header. It does not cover the host, other parameters or the body.
  */
 import { utf8 } from "../../../base/bytes.ts";
-import { S3Error } from "../errors.ts";
-import { headerValue, type RequestTarget, type S3Request } from "../request.ts";
-import { SELECTOR_PARAMS, SUBRESOURCES } from "../unsupported.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { headerValue, type RequestTarget, type S3Request } from "../../protocol/request.ts";
+import { SELECTOR_PARAMS, SUBRESOURCES } from "../../protocol/unsupported.ts";
 
 /** Whether SigV2 signs a query parameter. All that select the operation are, so a link cannot be repurposed. */
 const isSigned = (name: string): boolean =>

@@ -4,9 +4,9 @@
  * signature is checked, so the caller must commit nothing until `read` has returned null.
  */
 
-import { chainedSignature, isSameSignature, sha256Hex } from "../auth/sigv4.ts";
-import type { ChunkSigning, Signer } from "../data/plans.ts";
-import { S3Error } from "../errors.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { ChunkSigning, Signer } from "../../protocol/plans.ts";
+import { chainedSignature, isSameSignature, sha256Hex } from "../../protocol/sigv4.ts";
 
 const LINE_BYTES_MAX = 1_024;
 const TRAILER_LINES_MAX = 8;

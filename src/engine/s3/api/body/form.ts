@@ -4,8 +4,8 @@
  */
 
 import { concatBytes, fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
-import type { FormFileChecks } from "../data/plans.ts";
-import { S3Error } from "../errors.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { FormFileChecks } from "../../protocol/plans.ts";
 import { type BodyRequest, type BodySource, pipeAndHash } from "./payload.ts";
 
 /** The size limit of everything before the file's data, which is read before authentication. */

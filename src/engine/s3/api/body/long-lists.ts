@@ -7,9 +7,9 @@ import { sleep } from "../../../host/host.ts";
 import { toPromise } from "../../../host/task.ts";
 import { DELETE_COUNT_MAX } from "../../../wire/s3-messages.ts";
 import { PART_COUNT_MAX } from "../../metadata/schema.ts";
+import { ALGORITHM_NAMES } from "../../protocol/checksums.ts";
+import type { XmlList, XmlListItem, XmlListRoot } from "../../protocol/plans.ts";
 import { LONG_XML_BYTES_MAX, type S3Call } from "../call.ts";
-import type { XmlList, XmlListItem, XmlListRoot } from "../data/plans.ts";
-import { ALGORITHM_NAMES } from "./checksums.ts";
 import { malformedXml, parseXml } from "./xml.ts";
 
 /** The main thread parses a body of up to this size itself. */

@@ -5,22 +5,22 @@
  */
 
 import { fromBase64, joinBytes } from "../../../base/bytes.ts";
-import { UNSIGNED_PAYLOAD } from "../auth/sigv4.ts";
-import {
-  type BodyDigests,
-  isSmallBody,
-  type PayloadOptions,
-  type SourcePlan,
-} from "../data/plans.ts";
-import { notImplemented, S3Error } from "../errors.ts";
-import { parseS3Count, type S3Request } from "../request.ts";
 import {
   type Algorithm,
   algorithmIn,
   checksumHeaderOf,
   checksumIn,
   hasherOf,
-} from "./checksums.ts";
+} from "../../protocol/checksums.ts";
+import { notImplemented, S3Error } from "../../protocol/errors.ts";
+import {
+  type BodyDigests,
+  isSmallBody,
+  type PayloadOptions,
+  type SourcePlan,
+} from "../../protocol/plans.ts";
+import { parseS3Count, type S3Request } from "../../protocol/request.ts";
+import { UNSIGNED_PAYLOAD } from "../../protocol/sigv4.ts";
 import { ChunkedBody } from "./chunked.ts";
 
 const STREAMING_FORMS = new Map([

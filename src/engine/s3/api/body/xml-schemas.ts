@@ -2,7 +2,7 @@
  * The elements that each request document may have, at every depth. `parseXml` refuses any other, so
  * that no setting, limit or condition is silently dropped.
  */
-import { ALGORITHM_NAMES } from "./checksums.ts";
+import { ALGORITHM_NAMES } from "../../protocol/checksums.ts";
 
 /** The children of an element by name. An element without children holds text. */
 export type XmlSchema = { readonly [name: string]: XmlSchema };

@@ -4,8 +4,8 @@
  * text passes through `escapeXml`.
  */
 import { fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
-import { notImplemented, S3Error } from "../errors.ts";
-import type { S3Response } from "../request.ts";
+import { notImplemented, S3Error } from "../../protocol/errors.ts";
+import type { S3Response } from "../../protocol/request.ts";
 import { SCHEMAS, type XmlSchema } from "./xml-schemas.ts";
 
 export const XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n';

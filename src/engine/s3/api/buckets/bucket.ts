@@ -4,8 +4,7 @@
 
 import { nextRowKey } from "../../metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../../metadata/schema.ts";
-import { keySeesBucket, mayForceDelete } from "../access/key-rights.ts";
-import { Permissions } from "../access/permissions.ts";
+import { REGION } from "../../policy/keys.ts";
 import {
   ACLS_OFF,
   ACLS_ON,
@@ -16,18 +15,19 @@ import {
   OWNERSHIP_HEADER,
   ownershipOf,
   policyTextOf,
-} from "../access/settings.ts";
-import { REGION } from "../auth/keys.ts";
+} from "../../policy/settings.ts";
+import { notImplemented, type S3Code, S3Error } from "../../protocol/errors.ts";
+import { isBucketName, parseS3Count, type S3Response } from "../../protocol/request.ts";
+import { keySeesBucket, mayForceDelete } from "../access/key-rights.ts";
+import { Permissions } from "../access/permissions.ts";
 import { yieldToLoop } from "../body/long-lists.ts";
 import { element, isoTime, leaf, malformedXml, parseXml, xmlResponse } from "../body/xml.ts";
 import { type S3Call, XML_BYTES_MAX } from "../call.ts";
-import { notImplemented, type S3Code, S3Error } from "../errors.ts";
 import { bucketHeadersForCopy } from "../events/copies.ts";
 import { flagIn, LOCK_ENABLED_HEADER } from "../lock/headers.ts";
 import { bucketTagsIn, NO_CONTENT, OWNER, ok } from "../objects/attributes.ts";
 import { isForced } from "../objects/forced-delete.ts";
 import { deleteByForce } from "../objects/object-write.ts";
-import { isBucketName, parseS3Count, type S3Response } from "../request.ts";
 
 const BUCKETS_PAGE = 10_000;
 const SLICE_BUCKETS = 500;

@@ -3,11 +3,11 @@
  * matching rule adds to other responses. CORS grants no access; requests are authorised as usual.
  */
 import { settingOf } from "../../metadata/lifecycle.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { parseS3Count, type S3Request, type S3Response } from "../../protocol/request.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
 import type { MinioMode, S3Call, SettingCall } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { ok } from "../objects/attributes.ts";
-import { parseS3Count, type S3Request, type S3Response } from "../request.ts";
 
 const METHODS = ["GET", "PUT", "HEAD", "POST", "DELETE"];
 const RULES_MAX = 100;

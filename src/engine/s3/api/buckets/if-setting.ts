@@ -3,9 +3,9 @@
  * another (docs/reference/s3-api.md).
  */
 import { rowKeys, type SettingName } from "../../metadata/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { S3Response } from "../../protocol/request.ts";
 import { findBucket, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import type { S3Response } from "../request.ts";
 import { IF_SETTING_HEADER, NO_SETTING } from "./setting-json.ts";
 
 type Operation = (call: S3Call) => S3Response | Promise<S3Response>;

@@ -3,11 +3,11 @@
  * transitions between storage classes are refused. `s3/chunks/garbage/expiry.ts` applies the rules.
  */
 import { DAY_MS, type LifecycleRule, settingOf } from "../../metadata/lifecycle.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { parseS3Count, type S3Response } from "../../protocol/request.ts";
 import { element, isoTime, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
 import type { S3Call, SettingCall } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { ok, tagIn, tagXml } from "../objects/attributes.ts";
-import { parseS3Count, type S3Response } from "../request.ts";
 
 const RULES_MAX = 1_000;
 const ID_LENGTH_MAX = 255;

@@ -27,15 +27,15 @@ import {
   rowKeys,
   versionIdOf,
 } from "../../metadata/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { encodePath, parseS3Count, type S3Response } from "../../protocol/request.ts";
 import { Permissions } from "../access/permissions.ts";
 import { yieldToLoop } from "../body/long-lists.ts";
 import { documentResponse, element, escapeXml, isoTime, leaf, xmlDocument } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { OWNER, storageClassOf } from "../objects/attributes.ts";
 import { uploadXml } from "../objects/multipart.ts";
 import { checkVersionId } from "../objects/object-read.ts";
-import { encodePath, parseS3Count, type S3Response } from "../request.ts";
 import { type ListBudget, PAGE_COST_MAX } from "./list-budget.ts";
 import { metadataXml } from "./listed-metadata.ts";
 

@@ -4,9 +4,9 @@
  */
 import { sleep } from "../../../host/host.ts";
 import { toPromise } from "../../../host/task.ts";
+import type { ReadPlan } from "../../protocol/plans.ts";
 import type { DataPath } from "./intake.ts";
 import { Outflow } from "./outflow.ts";
-import type { ReadPlan } from "./plans.ts";
 import type { Transfer, TransitBudget } from "./transit.ts";
 
 /** A download holds the block that it sends, and at most one more while it reads the next. */

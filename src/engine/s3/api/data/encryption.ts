@@ -8,12 +8,12 @@ import { fromBase64 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { settingOf } from "../../metadata/lifecycle.ts";
 import type { Encryption } from "../../metadata/schema.ts";
-import { DATA_KEY_CONTEXT, type Keyring } from "../auth/keys.ts";
+import { DATA_KEY_CONTEXT, type Keyring } from "../../policy/keys.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "../../protocol/cipher.ts";
+import { notImplemented, S3Error } from "../../protocol/errors.ts";
+import { KEEP_CUSTOMER_KEY, KEEP_HEADER, type S3Response } from "../../protocol/request.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
 import type { S3Call, SettingCall } from "../call.ts";
-import { notImplemented, S3Error } from "../errors.ts";
-import { KEEP_CUSTOMER_KEY, KEEP_HEADER, type S3Response } from "../request.ts";
-import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
 
 const SSE = "x-amz-server-side-encryption";
 const SOURCE_SSE = "x-amz-copy-source-server-side-encryption";

@@ -6,13 +6,13 @@
 import { joinBytes } from "../../../base/bytes.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { toPromise } from "../../../host/task.ts";
-import { PieceHasher } from "../../audit/record.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkWriter, NewChunk } from "../../chunks/transfer/writer.ts";
+import { PieceHasher } from "../../metadata/audit/record.ts";
 import { sealedSizeOf } from "../../metadata/segments.ts";
+import { Encryptor, encryptInline, type Random } from "../../protocol/cipher.ts";
+import type { BodyDigests, IngestedBody, IngestPlan } from "../../protocol/plans.ts";
 import type { BodySource } from "../body/payload.ts";
-import { Encryptor, encryptInline, type Random } from "./cipher.ts";
-import type { BodyDigests, IngestedBody, IngestPlan } from "./plans.ts";
 import type { TransferSlots } from "./transfers.ts";
 
 /** The components that move object data in one thread. */

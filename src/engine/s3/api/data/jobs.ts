@@ -4,18 +4,18 @@
  */
 import { joinBytes } from "../../../base/bytes.ts";
 import { forEachTask, toPromise } from "../../../host/task.ts";
-import { PieceHasher } from "../../audit/record.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
+import { PieceHasher } from "../../metadata/audit/record.ts";
 import type { Digest } from "../../metadata/schema.ts";
+import { S3Error, slowDown } from "../../protocol/errors.ts";
+import type { IngestedBody, IngestPlan, ReadPlan, SourcePlan } from "../../protocol/plans.ts";
+import type { S3Request } from "../../protocol/request.ts";
 import { formFileSource, MultipartForm } from "../body/form.ts";
 import { type BodySource, Payload, pipeAndHash } from "../body/payload.ts";
-import { S3Error, slowDown } from "../errors.ts";
-import type { S3Request } from "../request.ts";
 import { BodyIngest, type DataPath } from "./intake.ts";
 import { Outflow, type PieceReader } from "./outflow.ts";
-import type { IngestedBody, IngestPlan, ReadPlan, SourcePlan } from "./plans.ts";
 import type { Transfer, TransitBudget } from "./transit.ts";
 
 /** Spans that `readRawSpans` reads at the same time. */

@@ -21,22 +21,22 @@ import {
 import { sealedSizeOf } from "../../metadata/segments.ts";
 import type { CommitResult } from "../../metadata/service.ts";
 import { usageOf, usedBytesOf } from "../../metadata/usage.ts";
-import type { Algorithm } from "../body/checksums.ts";
-import type { BodySource } from "../body/payload.ts";
-import type { S3Call, S3Services } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import { laneOf, type S3Response } from "../request.ts";
-import { decryptInline } from "./cipher.ts";
-import { type DataKey, setEncryptionHeaders, storedEtag } from "./encryption.ts";
-import { BodyIngest, checkStoredSize } from "./intake.ts";
-import { openDataStream, type PieceReader } from "./outflow.ts";
+import type { Algorithm } from "../../protocol/checksums.ts";
+import { decryptInline } from "../../protocol/cipher.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import {
   type IngestedBody,
   isSmallRead,
   planRead,
   type ReadPlan,
   type ResponseHead,
-} from "./plans.ts";
+} from "../../protocol/plans.ts";
+import { laneOf, type S3Response } from "../../protocol/request.ts";
+import type { BodySource } from "../body/payload.ts";
+import type { S3Call, S3Services } from "../call.ts";
+import { type DataKey, setEncryptionHeaders, storedEtag } from "./encryption.ts";
+import { BodyIngest, checkStoredSize } from "./intake.ts";
+import { openDataStream, type PieceReader } from "./outflow.ts";
 import type { ReleaseSlot } from "./transfers.ts";
 
 /** The checksum for an object whose client sends none. S3's default costs twenty times as much. */

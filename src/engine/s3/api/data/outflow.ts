@@ -6,9 +6,9 @@
 import { toPromise } from "../../../host/task.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
-import { ciphertextSpan, Decryptor } from "./cipher.ts";
+import { ciphertextSpan, Decryptor } from "../../protocol/cipher.ts";
+import { allSpansOf, type ReadPlan } from "../../protocol/plans.ts";
 import type { DataPath } from "./intake.ts";
-import { allSpansOf, type ReadPlan } from "./plans.ts";
 import type { ReleaseSlot } from "./transfers.ts";
 
 /** Gives the next piece of data, or null after the last. */

@@ -6,13 +6,13 @@
 
 import type { Task } from "../../../host/task.ts";
 import { commit, readBarrier, scanPages } from "../../chunks/deps.ts";
-import type { S3Node } from "../../chunks/node.ts";
 import { editIdentities } from "../../identity/edit.ts";
 import { resealIssuers } from "../../identity/issuers.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
 import { SEALED_PREFIXES, sealedKeyIn } from "../../metadata/sealed.ts";
-import { DATA_KEY_CONTEXT, type Keyring, type SealPurpose } from "../auth/keys.ts";
-import type { Random } from "./cipher.ts";
+import { DATA_KEY_CONTEXT, type Keyring, type SealPurpose } from "../../policy/keys.ts";
+import type { Random } from "../../protocol/cipher.ts";
+import type { S3Node } from "../../service/node.ts";
 
 export type ResealReport = { keys: number; objects: number; rootAccounts: string[] };
 

@@ -9,8 +9,8 @@ import { invariant } from "../../../base/invariant.ts";
 import { exchangeKeyOf, exchangeSecretOf } from "../../../wire/identity.ts";
 import { x25519, x25519PublicKey } from "../../../wire/x25519.ts";
 import type { SecretRow } from "../../metadata/schema.ts";
-import { deriveFromSecret, Keyring, secretIdOf } from "../auth/keys.ts";
-import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
+import { deriveFromSecret, Keyring, secretIdOf } from "../../policy/keys.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "../../protocol/cipher.ts";
 
 const OLDER = "cairn older secrets";
 const COPY = "cairn secret for a member";

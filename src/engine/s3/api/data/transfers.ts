@@ -6,7 +6,7 @@
 import { Semaphore } from "../../../base/semaphore.ts";
 import type { MoverDeps } from "../../chunks/deps.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
-import { slowDown } from "../errors.ts";
+import { slowDown } from "../../protocol/errors.ts";
 
 const READS_MAX = 256;
 const SHORT_UPLOADS_MAX = 256;

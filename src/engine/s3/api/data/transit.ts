@@ -4,7 +4,7 @@
  * long, and keeps no more than one block. That block needs a seat.
  */
 import type { MoverDeps } from "../../chunks/deps.ts";
-import { slowDown } from "../errors.ts";
+import { slowDown } from "../../protocol/errors.ts";
 
 const MIB = 1_024 * 1_024;
 /** A client is slow once the wait for one block of its data, or for room for one, has taken this long. */

@@ -20,8 +20,8 @@ import {
   WATCHERS_HEADER,
   WRITTEN_HEADER,
   watcherNames,
-} from "../../feed/copies.ts";
-import { feedOf } from "../../feed/read.ts";
+} from "../../metadata/feed/copies.ts";
+import { feedOf } from "../../metadata/feed/read.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
 import { Permissions } from "../access/permissions.ts";

@@ -6,16 +6,21 @@
 import { sleep } from "../../../host/host.ts";
 import { toPromise } from "../../../host/task.ts";
 import { type EventFilter, eventRecord, selectEvent } from "../../feed/events.ts";
-import { changesFrom, currentSubscriber } from "../../feed/read.ts";
-import { ALL_BUCKETS, feedKeys, type Subscriber, subscriberRow } from "../../feed/schema.ts";
 import { LISTENER_LEASE_MS } from "../../feed/worker.ts";
 import type { S3Command } from "../../metadata/commands.ts";
+import { changesFrom, currentSubscriber } from "../../metadata/feed/read.ts";
+import {
+  ALL_BUCKETS,
+  feedKeys,
+  type Subscriber,
+  subscriberRow,
+} from "../../metadata/feed/schema.ts";
 import { bucketRow, keyParts, prefixes } from "../../metadata/schema.ts";
+import { asS3Error, S3Error } from "../../protocol/errors.ts";
+import { parseS3Count, REPEAT_SEPARATOR, type S3Response } from "../../protocol/request.ts";
 import { fetchAgreedTime } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
-import { asS3Error, S3Error } from "../errors.ts";
-import { parseS3Count, REPEAT_SEPARATOR, type S3Response } from "../request.ts";
 import { refreshCall, visibleChanges } from "./reader.ts";
 import { checkFilter } from "./rules.ts";
 

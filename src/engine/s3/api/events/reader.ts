@@ -2,14 +2,14 @@
  * What a client may see of the feed. Its access is judged again for each page of changes, by its key
  * and the policies as they are then.
  */
-import { GAP_EVENT, type NumberedChange } from "../../feed/read.ts";
+import { GAP_EVENT, type NumberedChange } from "../../metadata/feed/read.ts";
 import { findVersion } from "../../metadata/objects.ts";
-import type { Action } from "../access/actions.ts";
+import type { Action } from "../../policy/actions.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import { fetchAgreedTime, policyNeedsTime } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
 import { refuseExpiredKey } from "../auth/caller.ts";
 import { findBucket, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 
 /** Looks up the caller's key and bucket again, and throws if the client, the key or the bucket is gone. */
 export async function refreshCall(call: S3Call): Promise<void> {

@@ -4,19 +4,19 @@
  */
 import { utf8 } from "../../../base/bytes.ts";
 import type { EventFilter } from "../../feed/events.ts";
-import { subscribersIn } from "../../feed/read.ts";
+import { subscribersIn } from "../../metadata/feed/read.ts";
 import {
   type EventRule,
   RULE_EVENTS_MAX,
   RULE_ID_BYTES_MAX,
   RULES_MAX,
   WEBHOOKS_MAX,
-} from "../../feed/schema.ts";
+} from "../../metadata/feed/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { checkKey, type S3Response } from "../../protocol/request.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
 import type { S3Call, SettingCall } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { ok } from "../objects/attributes.ts";
-import { checkKey, type S3Response } from "../request.ts";
 
 const RULES_BYTES_MAX = 64 * 1_024;
 const ARN = /^arn:minio:sqs:[\w-]{0,64}:([\w.-]{1,64}):webhook$/;

@@ -5,23 +5,28 @@
 
 import { utf8 } from "../../../base/bytes.ts";
 import { toPromise } from "../../../host/task.ts";
-import { isStopped, type Leftover, storedFailure } from "../../feed/failure.ts";
+import { planSkip } from "../../feed/skip.ts";
+import { isStopped, type Leftover, storedFailure } from "../../metadata/feed/failure.ts";
 import {
   changesFrom,
   feedOf,
   GAP_EVENT,
   type NumberedChange,
   START_EVENT,
-} from "../../feed/read.ts";
-import { FAILURE_LENGTH_MAX, feedKeys, type Subscriber, subscriberRow } from "../../feed/schema.ts";
-import { planSkip } from "../../feed/skip.ts";
+} from "../../metadata/feed/read.ts";
+import {
+  FAILURE_LENGTH_MAX,
+  feedKeys,
+  type Subscriber,
+  subscriberRow,
+} from "../../metadata/feed/schema.ts";
 import { OBJECT_KEY_BYTES_MAX } from "../../metadata/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { parseS3Count, type S3Response } from "../../protocol/request.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { NO_CONTENT, ok } from "../objects/attributes.ts";
 import { jsonResponse } from "../own-operations.ts";
-import { parseS3Count, type S3Response } from "../request.ts";
 import { refreshCall, visibleChanges } from "./reader.ts";
 
 const WAIT_S_MAX = 30;

@@ -3,9 +3,9 @@
  */
 import { NO_RETENTION_MS } from "../../metadata/locks.ts";
 import type { LockMode, Locks, Retention } from "../../metadata/schema.ts";
-import type { Action } from "../access/actions.ts";
+import type { Action } from "../../policy/actions.ts";
+import { leaderError, S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
-import { leaderError, S3Error } from "../errors.ts";
 
 type Headers = ReadonlyMap<string, string>;
 

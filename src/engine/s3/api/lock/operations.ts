@@ -4,15 +4,15 @@
  */
 
 import type { Locks, Retention, RetentionRule } from "../../metadata/schema.ts";
-import type { Action } from "../access/actions.ts";
+import type { Action } from "../../policy/actions.ts";
+import { leaderError, S3Error } from "../../protocol/errors.ts";
+import type { S3Response } from "../../protocol/request.ts";
 import { Permissions } from "../access/permissions.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
-import { leaderError, S3Error } from "../errors.ts";
 import { viaOf } from "../events/copies.ts";
 import { ok } from "../objects/attributes.ts";
 import { checkVersionId, targetVersion } from "../objects/object-read.ts";
-import type { S3Response } from "../request.ts";
 import {
   flagIn,
   isLockMode,

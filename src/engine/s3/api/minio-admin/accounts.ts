@@ -2,11 +2,11 @@
  * The operations of MinIO's admin API on service accounts, which newer versions of mc call access keys.
  */
 import { type Directory, IdentityError, type IdentityRow } from "../../identity/directory.ts";
+import { KEY_RANDOM_BYTES, makeCredentials } from "../../policy/keys.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import { policiesOf } from "../auth/find-key.ts";
-import { KEY_RANDOM_BYTES, makeCredentials } from "../auth/keys.ts";
 import { isoTime } from "../body/xml.ts";
-import { S3Error } from "../errors.ts";
 import {
   type AdminCall,
   type AdminOperation,

@@ -6,13 +6,13 @@ import { tryJsonObject } from "../../../base/json-text.ts";
 import { toPromise } from "../../../host/task.ts";
 import type { Directory } from "../../identity/directory.ts";
 import { editUndeclared, readDirectory } from "../../identity/edit.ts";
-import type { AccountAction } from "../access/actions.ts";
+import type { AccountAction } from "../../policy/actions.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { REPEAT_SEPARATOR } from "../../protocol/request.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import { isStale } from "../buckets/if-setting.ts";
 import { IF_SETTING_HEADER, NO_SETTING } from "../buckets/setting-json.ts";
 import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import { REPEAT_SEPARATOR } from "../request.ts";
 import { openEnvelope } from "./envelope.ts";
 
 const BODY_BYTES_MAX = 256 * 1_024;

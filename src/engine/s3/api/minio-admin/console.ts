@@ -1,7 +1,7 @@
 /**
  * What the console adds to MinIO's admin API (docs/reference/console.md).
  */
-import { ACCOUNT_ACTIONS } from "../access/actions.ts";
+import { ACCOUNT_ACTIONS } from "../../policy/actions.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import type { AdminOperation } from "./admin-call.ts";
 import { WHOLE_EDIT_OPERATIONS } from "./users.ts";

@@ -6,8 +6,8 @@
 import { argon2, pbkdf2 } from "node:crypto";
 import { concatBytes, joinBytes } from "../../../base/bytes.ts";
 import { Semaphore } from "../../../base/semaphore.ts";
-import type { Random } from "../data/cipher.ts";
-import { slowDown } from "../errors.ts";
+import type { Random } from "../../protocol/cipher.ts";
+import { slowDown } from "../../protocol/errors.ts";
 
 const SALT_BYTES = 32;
 const HEADER_BYTES = SALT_BYTES + 1 + 8;

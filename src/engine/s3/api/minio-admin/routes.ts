@@ -5,10 +5,10 @@
 import { utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { IdentityError, type IdentityFault } from "../../identity/directory.ts";
-import { ALGORITHM } from "../auth/sigv4.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { S3Response } from "../../protocol/request.ts";
+import { ALGORITHM } from "../../protocol/sigv4.ts";
 import { findBucket, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import type { S3Response } from "../request.ts";
 import type { S3Route } from "../routes.ts";
 import { ACCOUNT_OPERATIONS } from "./accounts.ts";
 import {

@@ -2,11 +2,11 @@
  * The operations of MinIO's admin API on quotas, and its summary of the cluster.
  */
 import { toPromise } from "../../../host/task.ts";
-import { bucketNames, readUsage, setQuota } from "../../admin/usage.ts";
 import { usageOf } from "../../metadata/usage.ts";
-import { REGION } from "../auth/keys.ts";
+import { REGION } from "../../policy/keys.ts";
+import { notImplemented, S3Error } from "../../protocol/errors.ts";
 import { findBucket } from "../call.ts";
-import { notImplemented, S3Error } from "../errors.ts";
+import { bucketNames, readUsage, setQuota } from "../usage.ts";
 import { type AdminCall, type AdminOperation, Fields, invalidArgument } from "./admin-call.ts";
 
 /** `info` counts objects for this long, and then leaves the totals out. */

@@ -4,12 +4,12 @@
  */
 
 import type { Directory, IdentityRow } from "../../identity/directory.ts";
-import type { AccountAction } from "../access/actions.ts";
+import type { AccountAction } from "../../policy/actions.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import { accountEffect } from "../access/key-rights.ts";
 import { isoTime } from "../body/xml.ts";
 import { settingDigestOf } from "../buckets/if-setting.ts";
 import { IF_SETTING_HEADER, NO_SETTING } from "../buckets/setting-json.ts";
-import { S3Error } from "../errors.ts";
 import {
   type AdminCall,
   type AdminOperation,

@@ -2,16 +2,16 @@
  * What a client says about an object besides its data: content headers, user metadata, tags,
  * storage class, ACL and write conditions. Also the tagging operations of objects and buckets.
  */
-import { MARK_HEADER, markIn } from "../../feed/copies.ts";
+import { MARK_HEADER, markIn } from "../../metadata/feed/copies.ts";
 import { expiryOf, lifecycleOf, settingOf } from "../../metadata/lifecycle.ts";
 import type { Attributes, NameValues, ObjectVersion } from "../../metadata/schema.ts";
+import { notImplemented, S3Error } from "../../protocol/errors.ts";
+import { type S3Response, uriEncode } from "../../protocol/request.ts";
+import { OWNER_ID } from "../../protocol/unsupported.ts";
 import { aclOfNewObject } from "../access/object-acl.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
 import type { S3Call, SettingCall } from "../call.ts";
-import { notImplemented, S3Error } from "../errors.ts";
 import { parseLocks } from "../lock/headers.ts";
-import { type S3Response, uriEncode } from "../request.ts";
-import { OWNER_ID } from "../unsupported.ts";
 import { isReducedWrite } from "./storage-class.ts";
 
 export const CONTENT_HEADERS = [

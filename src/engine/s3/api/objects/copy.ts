@@ -9,13 +9,15 @@ import type { CopySource } from "../../metadata/commands.ts";
 import { versionIdOf } from "../../metadata/schema.ts";
 import type { CommitResult } from "../../metadata/service.ts";
 import { isReducedPartCopy } from "../../metadata/uploads.ts";
+import { isWithheld } from "../../policy/settings.ts";
+import { type Algorithm, checksumType, parseAlgorithm } from "../../protocol/checksums.ts";
+import { REWRITE_TOO_LARGE, S3Error } from "../../protocol/errors.ts";
+import { copySourceOf, type S3Response } from "../../protocol/request.ts";
 import { fetchAgreedTime, policyNeedsTime, withTags } from "../access/context.ts";
 import { hideMissingBucket } from "../access/key-rights.ts";
 import { aclOfNewObject } from "../access/object-acl.ts";
 import { Permissions } from "../access/permissions.ts";
-import { isWithheld } from "../access/settings.ts";
 import { digestsOfCopy } from "../audit/digests.ts";
-import { type Algorithm, checksumType, parseAlgorithm } from "../body/checksums.ts";
 import { type BodySource, pipeAndHash } from "../body/payload.ts";
 import { isoTime, leaf, xmlResponse } from "../body/xml.ts";
 import { BODY_BYTES_MAX, findBucket, type S3Call } from "../call.ts";
@@ -29,8 +31,6 @@ import {
   wrappingKeyFor,
 } from "../data/encryption.ts";
 import { type ObjectRange, type ObjectSums, prepareRead, storeData } from "../data/object-data.ts";
-import { REWRITE_TOO_LARGE, S3Error } from "../errors.ts";
-import { copySourceOf, type S3Response } from "../request.ts";
 import { attributesIn, isStoredHeader, writeConditions } from "./attributes.ts";
 import { openUpload, partTargetOf, receivePart, storePart } from "./multipart.ts";
 import {

@@ -2,15 +2,16 @@
  * MinIO's forced delete: every version of a key and of the keys below it, or of a whole bucket. All
  * versions are listed and authorised first, so a refusal deletes nothing.
  */
-import { watcherNames } from "../../feed/copies.ts";
+
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
+import { watcherNames } from "../../metadata/feed/copies.ts";
 import { type ListQuery, listVersions } from "../../metadata/listing.ts";
 import { versionIdOf } from "../../metadata/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { ALGORITHM } from "../../protocol/sigv4.ts";
 import type { Permissions } from "../access/permissions.ts";
-import { ALGORITHM } from "../auth/sigv4.ts";
 import { yieldToLoop } from "../body/long-lists.ts";
 import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { flagIn } from "../lock/headers.ts";
 
 export const FORCE_HEADER = "x-minio-force-delete";

@@ -20,12 +20,12 @@ import {
   compositeChecksum,
   isCrc,
   parseAlgorithm,
-} from "../body/checksums.ts";
+} from "../../protocol/checksums.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { XmlListItem } from "../../protocol/plans.ts";
+import { parseS3Count } from "../../protocol/request.ts";
 import { mapInSlices, requiredField, yieldToLoop } from "../body/long-lists.ts";
 import type { S3Call } from "../call.ts";
-import type { XmlListItem } from "../data/plans.ts";
-import { S3Error } from "../errors.ts";
-import { parseS3Count } from "../request.ts";
 import { unquoteEtag } from "./attributes.ts";
 
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;

@@ -14,7 +14,6 @@ import {
   type Upload,
   uploadRow,
 } from "../../metadata/schema.ts";
-import { digestsOfParts } from "../audit/digests.ts";
 import {
   ALGORITHM_NAMES,
   type Algorithm,
@@ -23,7 +22,11 @@ import {
   checksumType,
   isCrc,
   parseAlgorithm,
-} from "../body/checksums.ts";
+} from "../../protocol/checksums.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { XmlListItem } from "../../protocol/plans.ts";
+import { parseS3Count, type S3Response } from "../../protocol/request.ts";
+import { digestsOfParts } from "../audit/digests.ts";
 import { readLongList } from "../body/long-lists.ts";
 import type { BodySource } from "../body/payload.ts";
 import { element, isoTime, leaf, xmlResponse } from "../body/xml.ts";
@@ -45,10 +48,7 @@ import {
   type StoredObject,
   storeData,
 } from "../data/object-data.ts";
-import type { XmlListItem } from "../data/plans.ts";
-import { S3Error } from "../errors.ts";
 import { checkSameLocks } from "../lock/headers.ts";
-import { parseS3Count, type S3Response } from "../request.ts";
 import { attributesIn, NO_CONTENT, OWNER, storageClassOf, writeConditions } from "./attributes.ts";
 import {
   etagOf,

@@ -14,18 +14,18 @@ import {
   versionIdOf,
   versionOf,
 } from "../../metadata/schema.ts";
-import type { Action } from "../access/actions.ts";
+import type { Action } from "../../policy/actions.ts";
+import { checksumHeaderOf, checksumHeaders, checksumType } from "../../protocol/checksums.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { headerValue, parseS3Count, type S3Response } from "../../protocol/request.ts";
 import { aclHeaderOf } from "../access/object-acl.ts";
 import { Permissions } from "../access/permissions.ts";
-import { checksumHeaderOf, checksumHeaders, checksumType } from "../body/checksums.ts";
 import { element, leaf, xmlResponse } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
 import { dataKeyOf, setEncryptionHeaders } from "../data/encryption.ts";
 import { type ObjectRange, prepareRead, responseBodyOf } from "../data/object-data.ts";
-import { S3Error } from "../errors.ts";
 import { objectHeadersForCopy } from "../events/copies.ts";
 import { lockHeaders } from "../lock/headers.ts";
-import { headerValue, parseS3Count, type S3Response } from "../request.ts";
 import {
   CONTENT_HEADERS,
   expirationHeader,

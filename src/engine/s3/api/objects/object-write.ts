@@ -10,19 +10,19 @@ import { type Deletion, deletionOf } from "../../metadata/commands.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import type { Attributes, NameValues } from "../../metadata/schema.ts";
 import type { CommitResult } from "../../metadata/service.ts";
+import { checksumHeaders } from "../../protocol/checksums.ts";
+import { asS3Error, leaderError, S3Error } from "../../protocol/errors.ts";
+import type { XmlListItem } from "../../protocol/plans.ts";
+import { checkKey, parseS3Count, type S3Response } from "../../protocol/request.ts";
 import { withTags } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
-import { checksumHeaders } from "../body/checksums.ts";
 import { mapInSlices, readLongList, requiredField, yieldToLoop } from "../body/long-lists.ts";
 import type { BodySource, Payload } from "../body/payload.ts";
 import { documentResponse, element, leaf, xmlBytes } from "../body/xml.ts";
 import { BODY_BYTES_MAX, type S3Call } from "../call.ts";
 import { newDataKey, wrapDataKey, wrappingKeyFor } from "../data/encryption.ts";
 import { checkQuota, type StoredObject, storeData } from "../data/object-data.ts";
-import type { XmlListItem } from "../data/plans.ts";
-import { asS3Error, leaderError, S3Error } from "../errors.ts";
 import { viaOf } from "../events/copies.ts";
-import { checkKey, parseS3Count, type S3Response } from "../request.ts";
 import {
   attributesIn,
   expirationHeader,

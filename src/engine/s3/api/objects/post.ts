@@ -6,6 +6,12 @@
  */
 
 import { fromBase64, fromUtf8, utf8 } from "../../../base/bytes.ts";
+import type { AccessKey } from "../../policy/keys.ts";
+import { checksumHeaders, checksumIn } from "../../protocol/checksums.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { checkKey, headerValue, type S3Response, uriEncode } from "../../protocol/request.ts";
+import { ALGORITHM, hmacHex, isSameSignature, parseAmzTime } from "../../protocol/sigv4.ts";
+import { refuseUnsupported } from "../../protocol/unsupported.ts";
 import { dropBarredAcl } from "../access/barred-acl.ts";
 import { timeForExpiry, withTags } from "../access/context.ts";
 import { hideMissingBucket } from "../access/key-rights.ts";
@@ -13,16 +19,10 @@ import { Permissions } from "../access/permissions.ts";
 import { parseCredential, sigV2Refused } from "../auth/auth.ts";
 import { TOKEN_HEADER } from "../auth/caller.ts";
 import { checkKeyExpiry, findKey } from "../auth/find-key.ts";
-import type { AccessKey } from "../auth/keys.ts";
 import { signatureV2 } from "../auth/sigv2.ts";
-import { ALGORITHM, hmacHex, isSameSignature, parseAmzTime } from "../auth/sigv4.ts";
-import { checksumHeaders, checksumIn } from "../body/checksums.ts";
 import { formFileSource, MultipartForm } from "../body/form.ts";
 import { leaf, parseXml, xmlResponse } from "../body/xml.ts";
 import { ANONYMOUS, BODY_BYTES_MAX, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
-import { checkKey, headerValue, type S3Response, uriEncode } from "../request.ts";
-import { refuseUnsupported } from "../unsupported.ts";
 import { attributesIn, tagsIn } from "./attributes.ts";
 import { storeObject } from "./object-write.ts";
 

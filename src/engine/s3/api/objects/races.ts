@@ -4,8 +4,8 @@
  */
 import { toPromise } from "../../../host/task.ts";
 import { readBarrier } from "../../chunks/deps.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 
 const RETRY_MS = 5_000;
 const RACE = "ConditionalRequestConflict";

@@ -2,12 +2,12 @@
  * What an object keeps when the console replaces or restores it. The node adds that to the request's
  * headers before authorisation, so a policy judges it as if the caller had sent it.
  */
-import { MARK_METADATA } from "../../feed/copies.ts";
+import { MARK_METADATA } from "../../metadata/feed/copies.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import type { ObjectVersion } from "../../metadata/schema.ts";
-import { type Acl, effectiveAcl, objectAclOf } from "../access/settings.ts";
+import { type Acl, effectiveAcl, objectAclOf } from "../../policy/settings.ts";
+import { copySourceOf, KEEP_CUSTOMER_KEY, KEEP_HEADER } from "../../protocol/request.ts";
 import type { S3Call } from "../call.ts";
-import { copySourceOf, KEEP_CUSTOMER_KEY, KEEP_HEADER } from "../request.ts";
 import { isStoredHeader, storageClassOf, taggingText } from "./attributes.ts";
 import { checkVersionId } from "./object-read.ts";
 

@@ -6,8 +6,8 @@
 import { toPromise } from "../../../host/task.ts";
 import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import { rowKeys } from "../../metadata/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 
 const CLASS_HEADER = "x-amz-storage-class";
 type Headers = S3Call["headers"];

@@ -5,8 +5,8 @@
 import * as oauth from "oauth4webapi";
 import { utf8 } from "../../../base/bytes.ts";
 import { sha256 } from "../../../base/sha256.ts";
-import { type Issuer, type VerifiedClaims, withoutUnverified } from "../auth/web-identity.ts";
-import { S3Error } from "../errors.ts";
+import { type Issuer, type VerifiedClaims, withoutUnverified } from "../../policy/web-identity.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import { type Provider, ProviderFailure, quoted } from "./provider.ts";
 
 const USUAL_SCOPES = ["profile", "email"];

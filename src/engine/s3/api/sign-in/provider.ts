@@ -8,8 +8,8 @@ import type { AuthorizationServer } from "oauth4webapi";
 import { tryJsonObject } from "../../../base/json-text.ts";
 import { isLine } from "../../identity/credentials.ts";
 import { CLAIM_BYTES_MAX } from "../../metadata/issuers.ts";
-import { AHEAD_SECONDS_MAX, type Issuer, type VerifiedClaims } from "../auth/web-identity.ts";
-import { S3Error } from "../errors.ts";
+import { AHEAD_SECONDS_MAX, type Issuer, type VerifiedClaims } from "../../policy/web-identity.ts";
+import { S3Error } from "../../protocol/errors.ts";
 
 const DISCOVERY_PATH = "/.well-known/openid-configuration";
 /** Keys are fetched again after this long, so that one which the provider has withdrawn stops working. */

@@ -24,12 +24,7 @@ import {
   roleRow,
   SESSION_SECONDS,
 } from "../../metadata/issuers.ts";
-import { accountEffect } from "../access/key-rights.ts";
-import { logSignIn } from "../auth/access-lines.ts";
-import { findKey } from "../auth/find-key.ts";
-import type { AccessKey } from "../auth/keys.ts";
-import { issueSession, openSession, signOutProofOf, type TemporaryKey } from "../auth/session.ts";
-import { isSameSignature } from "../auth/sigv4.ts";
+import type { AccessKey } from "../../policy/keys.ts";
 import {
   admit,
   type Issuer,
@@ -39,9 +34,14 @@ import {
   type VerifiedClaims,
   type WantedRights,
   withoutUnverified,
-} from "../auth/web-identity.ts";
+} from "../../policy/web-identity.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import { isSameSignature } from "../../protocol/sigv4.ts";
+import { accountEffect } from "../access/key-rights.ts";
+import { logSignIn } from "../auth/access-lines.ts";
+import { findKey } from "../auth/find-key.ts";
+import { issueSession, openSession, signOutProofOf, type TemporaryKey } from "../auth/session.ts";
 import { ANONYMOUS, type S3Call, type S3Services } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { authorizationUrl, redeemCode, withUserinfo } from "./code-flow.ts";
 import {
   Provider,

@@ -1,10 +1,11 @@
 /**
  * Asks the evaluator of requests what one holder may do with the samples of a place, and sums that up.
  */
+
+import { grantText } from "../../policy/keys.ts";
+import type { Statement } from "../../policy/statement.ts";
 import type { AccessCheck } from "../access/judge.ts";
 import { type Decision, Permissions } from "../access/permissions.ts";
-import type { Statement } from "../access/statement.ts";
-import { grantText } from "../auth/keys.ts";
 import { statementText } from "../buckets/rule-words.ts";
 import type { S3Call } from "../call.ts";
 import type { Cell, Operation, Reason, Verdict } from "./answer.ts";

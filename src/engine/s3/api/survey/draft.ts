@@ -4,8 +4,8 @@
  */
 import type { Directory } from "../../identity/directory.ts";
 import { type Bucket, bucketRow, rowKeys, settingRow } from "../../metadata/schema.ts";
-import { parsePolicy } from "../access/policy.ts";
-import { parseGrant } from "../auth/keys.ts";
+import { parseGrant } from "../../policy/keys.ts";
+import { parsePolicy } from "../../policy/policy.ts";
 import { type Fields, invalidArgument } from "../minio-admin/admin-call.ts";
 import { moveMembers } from "../minio-admin/users.ts";
 

@@ -4,10 +4,10 @@
 import type { Directory } from "../../identity/directory.ts";
 import { issuerKeys, roleRow } from "../../metadata/issuers.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
-import { CLAIM_NAMES } from "../access/conditions.ts";
+import { CLAIM_NAMES } from "../../policy/conditions.ts";
+import type { AccessKey, Keyring } from "../../policy/keys.ts";
+import { policyTextNamed } from "../../policy/web-identity.ts";
 import { deriveKey, expiryMsOf, supposedSessionKey } from "../auth/find-key.ts";
-import type { AccessKey, Keyring } from "../auth/keys.ts";
-import { policyTextNamed } from "../auth/web-identity.ts";
 import type { HolderName } from "./answer.ts";
 
 export const STRANGER: HolderName = { kind: "stranger", name: "" };

@@ -4,12 +4,12 @@
 import { findVersion } from "../../metadata/objects.ts";
 import { nextRowKey, type S3Rows } from "../../metadata/rows.ts";
 import { type Bucket, keyParts, objectRow, rowKeys } from "../../metadata/schema.ts";
-import { wildcard } from "../access/patterns.ts";
-import { effectiveAcl, policyOf } from "../access/settings.ts";
+import { wildcard } from "../../policy/patterns.ts";
+import { placePrefixOf } from "../../policy/place.ts";
+import { effectiveAcl, policyOf } from "../../policy/settings.ts";
+import { checkKey } from "../../protocol/request.ts";
 import { yieldToLoop } from "../body/long-lists.ts";
-import { placePrefixOf } from "../buckets/place.ts";
 import type { S3Call } from "../call.ts";
-import { checkKey } from "../request.ts";
 
 const PAGE_ROWS = 1_000;
 /** How many objects are judged of those that have the same ACL and match the same patterns. */

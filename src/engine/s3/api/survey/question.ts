@@ -4,10 +4,10 @@
 import { toPromise } from "../../../host/task.ts";
 import { readDirectory } from "../../identity/edit.ts";
 import { bucketRow, keyParts, prefixes } from "../../metadata/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import { accountEffect, hideMissingBucket } from "../access/key-rights.ts";
 import { Permissions } from "../access/permissions.ts";
 import { findBucket, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { Fields, invalidArgument } from "../minio-admin/admin-call.ts";
 import { checkVersionId } from "../objects/object-read.ts";
 import type { HolderName } from "./answer.ts";

@@ -2,8 +2,9 @@
  * Finds a few keys that stand for all keys of a place: one for each way in which the patterns of the
  * policies and grants can match there. The evaluator then judges those keys as it judges any request.
  */
+
+import { literalOf, NO_MATCH, plainTextOf, prefixOf } from "../../policy/patterns.ts";
 import { KEPT_FOLDER } from "../access/kept-names.ts";
-import { literalOf, NO_MATCH, plainTextOf, prefixOf } from "../access/patterns.ts";
 
 export const SAMPLE_COUNT_MAX = 2_000;
 /** Stands for a wildcard in a sample. No pattern is likely to name this character. */

@@ -5,13 +5,13 @@
 import { lenientText } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { S3Response } from "../../protocol/request.ts";
 import { fetchAgreedTime } from "../access/context.ts";
 import { yieldToLoop } from "../body/long-lists.ts";
 import { LONG_XML_BYTES_MAX, type S3Call } from "../call.ts";
-import { S3Error } from "../errors.ts";
 import { Fields } from "../minio-admin/admin-call.ts";
 import { jsonResponse } from "../own-operations.ts";
-import type { S3Response } from "../request.ts";
 import {
   type AccessAnswer,
   type AccessChange,

@@ -5,8 +5,8 @@
 
 import { utf8 } from "../../base/bytes.ts";
 import { OBJECT_KEY_BYTES_MAX } from "../metadata/schema.ts";
-import type { ReadPlan, RequestLane, ResponseHead } from "./data/plans.ts";
 import { S3Error } from "./errors.ts";
+import type { ReadPlan, RequestLane, ResponseHead } from "./plans.ts";
 
 /** With this header, the console's write keeps the encryption, tags and metadata of the object. */
 export const KEEP_HEADER = "x-cairn-keep";

@@ -4,9 +4,9 @@
  */
 
 import { timingSafeEqual } from "node:crypto";
-import { utf8 } from "../../../base/bytes.ts";
-import type { Signer } from "../data/plans.ts";
-import { REPEAT_SEPARATOR, REPEATED_PARAMETERS, uriEncode } from "../request.ts";
+import { utf8 } from "../../base/bytes.ts";
+import type { Signer } from "./plans.ts";
+import { REPEAT_SEPARATOR, REPEATED_PARAMETERS, uriEncode } from "./request.ts";
 
 export const ALGORITHM = "AWS4-HMAC-SHA256";
 export const UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD";

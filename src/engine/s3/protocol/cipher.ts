@@ -3,17 +3,17 @@
  * nonce is random. A segment is bound to its chunk and its place there.
  */
 import { type CipherGCM, createCipheriv, createDecipheriv } from "node:crypto";
-import { freeBuffer, joinBytes, utf8 } from "../../../base/bytes.ts";
-import { EngineError } from "../../../base/errors.ts";
-import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
-import { type ChunkId, chunkName } from "../../metadata/schema.ts";
+import { freeBuffer, joinBytes, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { ChunkSpan } from "../chunks/transfer/reader.ts";
+import { type ChunkId, chunkName } from "../metadata/schema.ts";
 import {
   NONCE_BYTES,
   SEGMENT_BYTES,
   SEGMENT_DATA_BYTES,
   sealedSizeOf,
   TAG_BYTES,
-} from "../../metadata/segments.ts";
+} from "../metadata/segments.ts";
 
 export const KEY_BYTES = 32;
 const CIPHER = "aes-256-gcm";

@@ -5,15 +5,15 @@
  */
 
 import { hkdfSync } from "node:crypto";
-import { fromUtf8, utf8 } from "../../../base/bytes.ts";
-import { EngineError } from "../../../base/errors.ts";
-import { isDroppedKey } from "../../metadata/dropped-key.ts";
-import type { S3Rows } from "../../metadata/rows.ts";
-import { type KeyRow, keyRow, rowKeys } from "../../metadata/schema.ts";
-import type { Policy, PolicyUser } from "../access/statement.ts";
-import { KEY_BYTES, type Random, seal, unseal } from "../data/cipher.ts";
-import { isBucketName } from "../request.ts";
-import { signingKey } from "./sigv4.ts";
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { isDroppedKey } from "../metadata/dropped-key.ts";
+import type { S3Rows } from "../metadata/rows.ts";
+import { type KeyRow, keyRow, rowKeys } from "../metadata/schema.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "../protocol/cipher.ts";
+import { isBucketName } from "../protocol/request.ts";
+import { signingKey } from "../protocol/sigv4.ts";
+import type { Policy, PolicyUser } from "./statement.ts";
 
 /**
  * A right in an access key's grant: read, write, list, delete, admin (create, delete and configure the

@@ -2,7 +2,7 @@
  * The actions that a bucket policy can name, without their prefix `s3:`, and the right that an
  * access key's grant needs for each.
  */
-import type { Right } from "../auth/keys.ts";
+import type { Right } from "./keys.ts";
 
 /** The actions that also have a variant for a specific version, such as `GetObjectVersion`. */
 const ON_VERSIONS = {

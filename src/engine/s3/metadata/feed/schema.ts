@@ -2,7 +2,7 @@
  * The rows of the feed of changes (docs/design/changes.md). A feed has the ID of its bucket. It consists
  * of a head, its numbered changes, and a row for each subscriber.
  */
-import { concatBytes, u64be, utf8 } from "../../base/bytes.ts";
+import { concatBytes, u64be, utf8 } from "../../../base/bytes.ts";
 import {
   addedField,
   type Field,
@@ -12,16 +12,9 @@ import {
   struct,
   text,
   u53,
-} from "../../wire/codec.ts";
-import { record } from "../../wire/record.ts";
-import {
-  author,
-  bucketName,
-  OBJECT_KEY_BYTES_MAX,
-  objectKey,
-  pairs,
-  prefixes,
-} from "../metadata/schema.ts";
+} from "../../../wire/codec.ts";
+import { record } from "../../../wire/record.ts";
+import { author, bucketName, OBJECT_KEY_BYTES_MAX, objectKey, pairs, prefixes } from "../schema.ts";
 
 /** The ID of the feed that has the changes of every bucket. Only listeners subscribe to it. */
 export const ALL_BUCKETS = 0;

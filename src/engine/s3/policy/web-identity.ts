@@ -2,9 +2,9 @@
  * What a provider's subject may do (docs/design/identities.md): which rights a verified token gives, and
  * which of them its session still has. Nobody has any rights by default.
  */
-import { fromUtf8, utf8 } from "../../../base/bytes.ts";
-import { sha256 } from "../../../base/sha256.ts";
-import { identityKeys, policyRow } from "../../metadata/identities.ts";
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { sha256 } from "../../base/sha256.ts";
+import { identityKeys, policyRow } from "../metadata/identities.ts";
 import {
   authorOf,
   CLAIM_BYTES_MAX,
@@ -14,13 +14,10 @@ import {
   revocationIdOf,
   revocationRow,
   roleRow,
-} from "../../metadata/issuers.ts";
-import type { S3Rows } from "../../metadata/rows.ts";
-import { ATTACHED_COUNT_MAX } from "../../metadata/schema.ts";
-import { CLAIM_NAMES } from "../access/conditions.ts";
-import { BUILT_IN_POLICIES } from "../access/named-policy.ts";
-import type { Claims } from "../access/statement.ts";
-import { S3Error } from "../errors.ts";
+} from "../metadata/issuers.ts";
+import type { S3Rows } from "../metadata/rows.ts";
+import { ATTACHED_COUNT_MAX } from "../metadata/schema.ts";
+import { S3Error } from "../protocol/errors.ts";
 import {
   type Applicant,
   admits,
@@ -32,7 +29,10 @@ import {
   NARROW_ROLE_ADVICE,
   unmetConditionOf,
 } from "./admission.ts";
+import { CLAIM_NAMES } from "./conditions.ts";
 import type { Keyring } from "./keys.ts";
+import { BUILT_IN_POLICIES } from "./named-policy.ts";
+import type { Claims } from "./statement.ts";
 
 /** Claims of up to this length all travel in the session. Of longer ones, only those that a policy names. */
 const ALL_CLAIMS_LENGTH_MAX = 1_024;

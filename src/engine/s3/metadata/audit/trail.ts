@@ -3,12 +3,12 @@
  * numbered without gaps, and each with the hash of the one before.
  */
 
-import { utf8 } from "../../base/bytes.ts";
-import { invariant } from "../../base/invariant.ts";
-import type { CommandOf } from "../metadata/commands.ts";
-import { locksText } from "../metadata/locks.ts";
-import { LeaderRefusal } from "../metadata/refusal.ts";
-import { NO_VALUE, RAW_CODEC, type S3Rows } from "../metadata/rows.ts";
+import { utf8 } from "../../../base/bytes.ts";
+import { invariant } from "../../../base/invariant.ts";
+import type { CommandOf } from "../commands.ts";
+import { locksText } from "../locks.ts";
+import { LeaderRefusal } from "../refusal.ts";
+import { NO_VALUE, RAW_CODEC, type S3Rows } from "../rows.ts";
 import {
   type Audit,
   auditRow,
@@ -18,7 +18,7 @@ import {
   type ObjectVersion,
   rowKeys,
   versionIdOf,
-} from "../metadata/schema.ts";
+} from "../schema.ts";
 import { type AuditRecord, auditHash, objectDigest, recordText, withParent } from "./record.ts";
 
 /** With this many records waiting for the log, the bucket refuses changes. */

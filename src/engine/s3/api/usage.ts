@@ -7,10 +7,7 @@ import { fromHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { findBucket } from "../api/call.ts";
-import { isBucketName } from "../api/request.ts";
 import { readBarrier } from "../chunks/deps.ts";
-import type { S3Node } from "../chunks/node.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { nextRowKey, type S3Rows } from "../metadata/rows.ts";
 import {
@@ -22,6 +19,9 @@ import {
   type Usage,
 } from "../metadata/schema.ts";
 import { countNextRows, INITIAL_USAGE, usageOf, usedBytesOf } from "../metadata/usage.ts";
+import { isBucketName } from "../protocol/request.ts";
+import type { S3Node } from "../service/node.ts";
+import { findBucket } from "./call.ts";
 
 const BUCKETS_PAGE = 1_000;
 const COUNTING_MS = 1_000;

@@ -11,10 +11,10 @@ import {
   createXXHash128,
   type IHasher,
 } from "hash-wasm";
-import { fromBase64, joinBytes } from "../../../base/bytes.ts";
-import { invariant } from "../../../base/invariant.ts";
-import type { Checksum } from "../../metadata/schema.ts";
-import { notImplemented, S3Error } from "../errors.ts";
+import { fromBase64, joinBytes } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { Checksum } from "../metadata/schema.ts";
+import { notImplemented, S3Error } from "./errors.ts";
 
 /** Digest length in bytes; for a CRC also its reflected polynomial. */
 const ALGORITHMS = {

@@ -2,9 +2,8 @@
  * The language of bucket policies (docs/s3-access.md). A policy is understood completely or refused:
  * an element, action, operator or condition key that is not known here is never skipped.
  */
-import { hasDuplicateKey, jsonErrorLine } from "../../../base/json-text.ts";
-import { isAccessKey } from "../auth/keys.ts";
-import { S3Error } from "../errors.ts";
+import { hasDuplicateKey, jsonErrorLine } from "../../base/json-text.ts";
+import { S3Error } from "../protocol/errors.ts";
 import {
   BUCKET_ACTIONS,
   isObjectAction,
@@ -20,6 +19,7 @@ import {
   parseCondition,
   unsupportedInPolicy,
 } from "./conditions.ts";
+import { isAccessKey } from "./keys.ts";
 import { lengthAfterStar, literalOf, type Matcher, NO_MATCH, wildcard } from "./patterns.ts";
 import type { PolicyUser, Statement } from "./statement.ts";
 

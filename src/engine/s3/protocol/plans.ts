@@ -3,12 +3,12 @@
  * data.
  */
 
-import type { ChunkSources } from "../../chunks/deps.ts";
-import { type ChunkSpan, chunkSpans } from "../../chunks/transfer/reader.ts";
-import type { NewChunk } from "../../chunks/transfer/writer.ts";
-import { PartList } from "../../metadata/manifest.ts";
-import type { Checksum, Digest, WrittenChunk } from "../../metadata/schema.ts";
-import type { Algorithm } from "../body/checksums.ts";
+import type { ChunkSources } from "../chunks/deps.ts";
+import { type ChunkSpan, chunkSpans } from "../chunks/transfer/reader.ts";
+import type { NewChunk } from "../chunks/transfer/writer.ts";
+import { PartList } from "../metadata/manifest.ts";
+import type { Checksum, Digest, WrittenChunk } from "../metadata/schema.ts";
+import type { Algorithm } from "./checksums.ts";
 
 /** Up to this size the main thread moves object data itself, which costs less than a job for a worker thread. */
 const SMALL_BODY_BYTES = 64 * 1_024;

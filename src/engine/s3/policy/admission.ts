@@ -2,8 +2,8 @@
  * Whom a role admits, and which roles would admit strangers (docs/reference/sign-in.md). A public
  * issuer signs for all of its users, and each of them can choose the audience.
  */
-import type { RoleRow } from "../../metadata/issuers.ts";
-import { literalOf, wildcard } from "../access/patterns.ts";
+import type { RoleRow } from "../metadata/issuers.ts";
+import { literalOf, wildcard } from "./patterns.ts";
 
 export type RoleRules = Pick<RoleRow, "subjects" | "groups" | "claims" | "isForEveryone">;
 /** What is known of a subject. `claims` gives the values of a claim. */

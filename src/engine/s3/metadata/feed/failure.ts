@@ -1,7 +1,7 @@
 /**
  * A subscriber's `failure` as it is stored: whether its copy has stopped, its reason, and what a comparison has left over.
  */
-import { utf8 } from "../../base/bytes.ts";
+import { utf8 } from "../../../base/bytes.ts";
 import { FAILURE_BYTES_MAX } from "./schema.ts";
 
 /** No reason has this character. */

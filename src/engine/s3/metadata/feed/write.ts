@@ -2,11 +2,11 @@
  * The feed as the leader changes it. A change is appended in the commit that makes it. It stays until
  * every subscriber's cursor has passed it, or until the backlog exceeds its limit.
  */
-import { invariant } from "../../base/invariant.ts";
-import type { MetadataTxn } from "../metadata/change.ts";
-import type { CommandOf } from "../metadata/commands.ts";
-import { LeaderRefusal } from "../metadata/refusal.ts";
-import type { S3Rows } from "../metadata/rows.ts";
+import { invariant } from "../../../base/invariant.ts";
+import type { MetadataTxn } from "../change.ts";
+import type { CommandOf } from "../commands.ts";
+import { LeaderRefusal } from "../refusal.ts";
+import type { S3Rows } from "../rows.ts";
 import {
   type Bucket,
   keyParts,
@@ -14,7 +14,7 @@ import {
   prefixes,
   stampOf,
   versionIdOf,
-} from "../metadata/schema.ts";
+} from "../schema.ts";
 import { markOf } from "./copies.ts";
 import { currentSubscriber, feedOf, gapIn, START_EVENT, subscribersIn } from "./read.ts";
 import {

@@ -1,8 +1,8 @@
 /**
  * Reads a feed: its subscribers, the changes after a cursor, and how far each subscriber is behind.
  */
-import type { S3Rows } from "../metadata/rows.ts";
-import { prefixes } from "../metadata/schema.ts";
+import type { S3Rows } from "../rows.ts";
+import { prefixes } from "../schema.ts";
 import { isFailing, isStopped, parseFailure } from "./failure.ts";
 import {
   type Change,

@@ -1,7 +1,7 @@
 /**
  * Reads a place in a bucket as a person types it, for the command line and the console.
  */
-import { EngineError } from "../../../base/errors.ts";
+import { EngineError } from "../../base/errors.ts";
 
 /** The prefix of a folder. `2026` means the keys that begin with `2026/`, and so not `2026-old`. */
 export const folderPrefixOf = (name: string): string =>

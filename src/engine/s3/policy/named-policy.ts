@@ -4,7 +4,7 @@
  * apply. They are translated here into statements for the one evaluator.
  */
 
-import { utf8 } from "../../../base/bytes.ts";
+import { utf8 } from "../../base/bytes.ts";
 import { ACCOUNT_ACTIONS, REQUIRED_RIGHT, versionedAction } from "./actions.ts";
 import { CLAIM_NAMES, malformedPolicy, unsupportedInPolicy } from "./conditions.ts";
 import { type Matcher, wildcard } from "./patterns.ts";

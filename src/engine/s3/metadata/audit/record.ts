@@ -2,9 +2,9 @@
  * The public formats of an audited bucket (docs/design/audit.md): the record of one change, the
  * signed leaf that commits the log to it, and the digest of an object's bytes.
  */
-import { fromBase64, lenientText, utf8 } from "../../base/bytes.ts";
-import { signEd25519, verifyEd25519, verifyEd25519InPool } from "../../base/ed25519.ts";
-import type { Digest } from "../metadata/schema.ts";
+import { fromBase64, lenientText, utf8 } from "../../../base/bytes.ts";
+import { signEd25519, verifyEd25519, verifyEd25519InPool } from "../../../base/ed25519.ts";
+import type { Digest } from "../schema.ts";
 
 /** The operations that change a bucket's set of versions. `adopt` records a version from before the audit. */
 export const VERSION_OPS: readonly string[] = ["put", "adopt", "mark", "delete"];

@@ -2,8 +2,8 @@
  * What lets two buckets copy to each other (docs/design/watch.md). A copy's writes name the places that
  * they came through, and a bucket tells which of its objects have not yet gone to the other one.
  */
-import type { S3Rows } from "../metadata/rows.ts";
-import type { Bucket, ObjectVersion } from "../metadata/schema.ts";
+import type { S3Rows } from "../rows.ts";
+import type { Bucket, ObjectVersion } from "../schema.ts";
 import { changesFrom, feedOf, GAP_EVENT, START_EVENT, subscribersIn } from "./read.ts";
 import { changeRow, feedKeys, PLACE_COUNT_MAX, type Subscriber } from "./schema.ts";
 

@@ -2,10 +2,10 @@
  * The stored settings that decide who may use a bucket: its policy, its canned ACL, its public
  * access block and its object ownership.
  */
-import { settingOf } from "../../metadata/lifecycle.ts";
-import type { S3Rows } from "../../metadata/rows.ts";
-import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
-import { notImplemented, S3Error } from "../errors.ts";
+import { settingOf } from "../metadata/lifecycle.ts";
+import type { S3Rows } from "../metadata/rows.ts";
+import type { Bucket, ObjectVersion } from "../metadata/schema.ts";
+import { notImplemented, S3Error } from "../protocol/errors.ts";
 import { type BucketPolicy, parsePolicy } from "./policy.ts";
 
 const POLICIES_CACHED_MAX = 256;
