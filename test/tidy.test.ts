@@ -48,6 +48,15 @@ describe("each rule finds a planted mistake", () => {
       ["src/engine/log/a.ts:4: log imports s3, which lies above it"],
     ],
     [
+      "an import that goes up inside a service",
+      [
+        main("../engine/s3/policy/a.ts", "../engine/s3/api/b.ts"),
+        file("src/engine/s3/policy/a.ts", 'import type { B } from "../api/b.ts";\n'),
+        file("src/engine/s3/api/b.ts", ""),
+      ],
+      ["src/engine/s3/policy/a.ts:4: policy imports api, which lies above it"],
+    ],
+    [
       "an import of a neighbour, spread over lines",
       [
         main("../engine/paxos/a.ts", "../engine/sync/b.ts"),

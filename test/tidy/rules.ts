@@ -18,7 +18,9 @@ type Import = {
 };
 
 /** Lower may not import higher, and folders of one row never import each other. */
-const LAYERS: readonly (readonly string[])[] = [
+type Layers = readonly (readonly string[])[];
+
+const LAYERS: Layers = [
   ["base"],
   ["store", "wire"],
   ["paxos", "sync", "host", "http"],
@@ -37,6 +39,19 @@ const LAYERS: readonly (readonly string[])[] = [
   ["repl"],
   ["cmd"],
 ];
+/** These folders of the engine order their own folders by the same rule. */
+const INNER_LAYERS: Readonly<Record<string, Layers>> = {
+  s3: [
+    ["metadata"],
+    ["chunks"],
+    ["protocol"],
+    ["feed"],
+    ["service", "policy"],
+    ["identity", "audit"],
+    ["api"],
+    ["admin"],
+  ],
+};
 /** The simulator runs the shipping cores without ever touching what performs effects for real. */
 const NOT_FOR_SIM = /^src\/engine\/(os|config|calls|node|client)\//;
 /** The other services know the log's formats, and nothing of how it is merged or served. */
@@ -156,25 +171,39 @@ function layerRules(imports: readonly Import[]): Finding[] {
         `${folderOf(from.path)} imports ${to}`,
         "another service may import only log/format: pass the rest in from node/",
       );
-    const [mine, theirs] = [rankOf(from.path), rankOf(to)];
-    if (mine === null || theirs === null)
-      return finding(
-        `${mine === null ? from.path : to} is in no layer`,
-        "put it in a folder of ARCHITECTURE.md, or add the folder to LAYERS here",
-      );
-    if (folderOf(from.path) === folderOf(to)) return [];
-    if (theirs > mine)
-      return finding(
-        `${folderOf(from.path)} imports ${folderOf(to)}, which lies above it`,
-        "imports go down only: move what is shared to the lower layer, or pass it in from assembly/assemble.ts",
-      );
-    if (theirs === mine)
-      return finding(
-        `${folderOf(from.path)} imports ${folderOf(to)} of the same layer`,
-        "neighbours never import each other: move what is shared down",
-      );
-    return [];
+    const inner = folderOf(from.path) === folderOf(to) ? INNER_LAYERS[folderOf(to)] : undefined;
+    return inner === undefined
+      ? orderRule(from.path, to, { layers: LAYERS, nameOf: folderOf, finding })
+      : orderRule(from.path, to, { layers: inner, nameOf: innerFolderOf, finding });
   });
+}
+
+type Order = {
+  readonly layers: Layers;
+  readonly nameOf: (path: string) => string;
+  readonly finding: (what: string, remedy: string) => Finding[];
+};
+
+function orderRule(from: string, to: string, { layers, nameOf, finding }: Order): Finding[] {
+  const rankOf = (path: string): number => layers.findIndex((row) => row.includes(nameOf(path)));
+  const [mine, theirs] = [rankOf(from), rankOf(to)];
+  if (mine === -1 || theirs === -1)
+    return finding(
+      `${mine === -1 ? from : to} is in no layer`,
+      "put it in a folder of ARCHITECTURE.md, or add the folder to the layers here",
+    );
+  if (nameOf(from) === nameOf(to)) return [];
+  if (theirs > mine)
+    return finding(
+      `${nameOf(from)} imports ${nameOf(to)}, which lies above it`,
+      "imports go down only: move what is shared to the lower layer, or pass it in from above",
+    );
+  if (theirs === mine)
+    return finding(
+      `${nameOf(from)} imports ${nameOf(to)} of the same layer`,
+      "neighbours never import each other: move what is shared down",
+    );
+  return [];
 }
 
 function packageRule(
@@ -394,9 +423,7 @@ function leftovers({ path, text }: Source): Finding[] {
 
 const folderOf = (path: string): string => /^src\/(?:engine\/)?([^/]+)\//.exec(path)?.[1] ?? path;
 
-function rankOf(path: string): number | null {
-  const rank = LAYERS.findIndex((row) => row.includes(folderOf(path)));
-  return rank === -1 ? null : rank;
-}
+/** The folder or file right below a folder of the engine. */
+const innerFolderOf = (path: string): string => path.split("/")[3] ?? path;
 
 const lineAt = (text: string, index: number): number => text.slice(0, index).split("\n").length;
