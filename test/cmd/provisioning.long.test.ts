@@ -1,8 +1,9 @@
 /** A script that sets a cluster up can run twice, and a drill can check its trial and clean up after itself. */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { writeFileSync } from "node:fs";
+import { chmodSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { registry } from "../../src/cmd/registry.ts";
+import { errorTable } from "../../src/engine/base/errors.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { sdkAt } from "../s3/cluster.ts";
@@ -27,18 +28,21 @@ const SCRIPT = [
   "s3 bucket create ledger --lock --audit",
   "s3 policy create uploads @policy.json",
   "s3 group create staff --policy uploads",
-  "s3 user create alice --group staff",
-  "s3 key create --name restic --grant ledger:rwl",
-  "s3 key create --name restic --parent alice",
+  "s3 user create alice --group staff --output @alice.env",
+  "s3 user create bert a-long-secret",
+  "s3 key create --name restic --grant ledger:rwl --output @restic.env",
+  "s3 key create --name restic --parent alice -o @account.env",
   "s3 key create --access-key web-app --secret-key a-long-secret --grant ledger:r",
-  "s3 bucket share ledger --name carol",
+  "s3 bucket share ledger --name carol --output @carol.sh",
   "s3 issuer create corp https://127.0.0.1:1 --audience cairn",
   "s3 role create staff --issuer corp --group staff --policy uploads",
-  "token create shop --grant kv:shop/*:rw",
+  "token create shop --grant kv:shop/*:rw --output @shop.token",
   "volume create data --size 16M",
   "volume snapshot create data monday",
   "volume clone data:monday copy",
 ];
+const SAVING = SCRIPT.filter((line) => / (-o|--output) /.test(line));
+const fileOf = (line: string): string => inFolder(line.replace(/.*@/, ""));
 
 test("every create refuses a duplicate with 5, and passes with --ignore-existing", async () => {
   // A backup has a number and no name.
@@ -51,15 +55,68 @@ test("every create refuses a duplicate with 5, and passes with --ignore-existing
   );
   for (const line of SCRIPT) await must(`${line} --ignore-existing`);
   const keys = await must("s3 key list --json");
+  const saved = () => SAVING.map((line) => readFileSync(fileOf(line), "utf8"));
+  const secrets = saved();
   for (const line of SCRIPT) {
     expect([line, (await cairn(line)).status]).toEqual([line, 5]);
-    const printsSecret = creators.find(({ name }) => line.startsWith(name))!.printsSecret;
-    const stdout = await must(`${line} --ignore-existing`);
-    expect(stdout).toEqual(
-      printsSecret ? "" : expect.stringContaining("exists, and stays as it is"),
-    );
+    expect(await must(`${line} --ignore-existing`)).toContain("exists, and stays as it is");
   }
   expect(await must("s3 key list --json")).toBe(keys);
+  expect(saved()).toEqual(secrets);
+  expect(SAVING.map((line) => statSync(fileOf(line)).mode & 0o777)).toEqual(
+    SAVING.map(() => 0o600),
+  );
+});
+
+test("no credential is made whose secret a second run or an unwritable file would lose", async () => {
+  const credentials = async () => [await must("s3 key list"), await must("token list")];
+  const before = await credentials();
+  const lines = [
+    "s3 user create dora",
+    "s3 key create --name dora --grant ledger:r",
+    "s3 bucket share ledger --name dora",
+    "token create dora --grant kv:dora:r",
+  ];
+  for (const line of lines) {
+    const { status, stderr } = await cairn(`${line} --ignore-existing`);
+    expect([line, status, stderr]).toEqual([line, 2, expect.stringContaining("--output FILE")]);
+    expect((await cairn(`${line} --output @absent/dora`)).stderr).toContain("no such file");
+  }
+  expect((await cairn(`${lines[0]} --output @`)).stderr).toContain("not a regular file");
+  expect((await cairn(`${lines[0]} a-long-secret --output @dora`)).stderr).toContain("no secret");
+  expect((await cairn(`${lines[3]} --certificate --output @dora`)).stderr).toContain("no secret");
+  expect(await credentials()).toEqual(before);
+  expect(readdirSync(live.bench.folder).filter((name) => name.includes("dora"))).toEqual([]);
+});
+
+test("a run that finds the credential without its file fails, and the hint brings a secret back", async () => {
+  const env = { CAIRN_CLUSTER: live.bench.data };
+  for (const [at, line] of SAVING.entries()) {
+    const old = readFileSync(fileOf(line), "utf8");
+    if (at % 2 === 0) rmSync(fileOf(line));
+    else writeFileSync(fileOf(line), "");
+    const { status, stderr } = await cairn(`${line} --ignore-existing`);
+    expect([line, status]).toEqual([line, errorTable.NOT_FOUND.exit]);
+    const step = `${/`(cairn .*)`/.exec(stderr)?.[1]} --yes`;
+    expect((await shell(step, { folder: live.bench.folder, env })).status, step).toBe(0);
+    await must(`${line} --ignore-existing`);
+    const renewed = readFileSync(fileOf(line), "utf8");
+    expect([renewed === old, renewed.split("\n").length]).toEqual([false, old.split("\n").length]);
+  }
+});
+
+test("--output closes a file that others could read, and still takes a format as other tools do", async () => {
+  writeFileSync(inFolder("open.json"), "old");
+  chmodSync(inFolder("open.json"), 0o644);
+  const answer = JSON.parse(
+    await must("s3 key create --grant ledger:r --json --output @open.json"),
+  );
+  const key = JSON.parse(readFileSync(inFolder("open.json"), "utf8"));
+  expect(answer).toEqual({ name: key.accessKey, created: true, file: inFolder("open.json") });
+  expect(key.secretKey).toBeString();
+  expect(statSync(inFolder("open.json")).mode & 0o777).toBe(0o600);
+  expect(await must("s3 key create --grant ledger:r --output json")).toContain('"secretKey"');
+  expect(await must("s3 key create --grant ledger:r -o text")).toContain("AWS_SECRET_ACCESS_KEY=");
 });
 
 test("--ignore-existing hides no other conflict", async () => {
@@ -67,7 +124,7 @@ test("--ignore-existing hides no other conflict", async () => {
   const lines = [
     "s3 bucket create plain --lock",
     "s3 bucket create plain --audit",
-    "s3 user create web-app",
+    "s3 user create web-app a-long-secret",
   ];
   for (const line of lines)
     expect([line, (await cairn(`${line} --ignore-existing`)).status]).toEqual([line, 5]);
@@ -79,10 +136,15 @@ test("--ignore-existing makes no key that a second run could not find", async ()
     "s3 key create --grant ledger:r",
     "s3 key create --parent alice",
     "s3 bucket share ledger",
+    "token create --grant kv:a:r",
   ];
   for (const line of lines) {
     const { status, stderr } = await cairn(`${line} --ignore-existing`);
-    expect([line, status, stderr]).toEqual([line, 2, expect.stringContaining("--name NAME")]);
+    expect([line, status, stderr]).toEqual([
+      line,
+      2,
+      expect.stringContaining("NAME --output FILE"),
+    ]);
   }
   expect(await must("s3 key list --json")).toBe(keys);
 });

@@ -1,8 +1,13 @@
 /**
- * `--ignore-existing`, which every command that creates a named thing takes, so that a script can run twice.
+ * What lets a script that creates things run twice: `--ignore-existing`, and `--output` for a secret
+ * that is shown only once.
  */
+import { statSync } from "node:fs";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
-import type { AnyContext, CommandSpec } from "./spec.ts";
+import { shellQuote } from "../../engine/base/text.ts";
+import { checkPrivateFile, writePrivateFile } from "../../engine/os/write-file.ts";
+import { type CommandWords, Refusal } from "./refusal.ts";
+import { type AnyContext, type CommandSpec, contextWith } from "./spec.ts";
 
 export const ignoreExistingOption = {
   name: "ignore-existing",
@@ -10,13 +15,29 @@ export const ignoreExistingOption = {
   description: "succeed if it exists, and leave it as it is",
 } as const;
 
-const NO_SECRET =
-  "its secret is not shown again, so a script saves it with >>, since > empties the file";
+const outputOption = {
+  name: "output",
+  short: "o",
+  type: "string",
+  value: "FILE",
+  description: "write the secret to this private file; --ignore-existing needs it",
+} as const;
 
 /** Returns the name of the thing that a line would create, if that exists. */
 export type FindExisting = (ctx: AnyContext) => Promise<string | null>;
 
-const isConflict = (error: unknown): boolean =>
+/** What differs between the commands that create a credential. */
+type Credential = {
+  readonly findExisting: FindExisting;
+  /** Whether this line makes a secret, and does not take over one that the user has. */
+  makesSecret(ctx: AnyContext): boolean;
+  /** The words that would give it a name, or none if this line does. */
+  missingName(ctx: AnyContext): CommandWords;
+  /** The step that replaces a lost secret, and saves the new one in the file. Both words are quoted for a shell. */
+  renewal(name: string, file: string): string;
+};
+
+const isConflict = (error: unknown): error is EngineError =>
   error instanceof EngineError && error.row.exit === errorTable.S3_CONFLICT.exit;
 
 /** Adds the option to a command. A conflict may have other causes, so `findExisting` has the last word. */
@@ -30,10 +51,64 @@ export const ignoringExisting = (spec: CommandSpec, findExisting: FindExisting):
       const mayExist = ctx.options["ignore-existing"] === true && isConflict(error);
       const name = mayExist ? await findExisting(ctx) : null;
       if (name === null) throw error;
-      const text = `${name} exists, and stays as it is`;
-      // A script takes the output of such a command for the secret.
-      if (spec.printsSecret && !ctx.json) ctx.logLine(`${text}; ${NO_SECRET}`);
-      else await ctx.answer({ name, created: false }, text);
+      await ctx.answer({ name, created: false }, `${name} exists, and stays as it is`);
     }
   },
 });
+
+/** Adds both options to a command whose answer has a secret, and names it in `accessKey` or `name`. */
+export function credentialCreator(spec: CommandSpec, credential: Credential): CommandSpec {
+  const saving: CommandSpec = {
+    ...spec,
+    options: [...spec.options, outputOption],
+    async run(ctx) {
+      const file = checkedOutput(ctx, credential);
+      if (file === undefined) return spec.run(ctx);
+      await checkPrivateFile(file);
+      await spec.run(contextWith(ctx, { answer: answerInto(file, ctx, credential) }));
+    },
+  };
+  return ignoringExisting(saving, async (ctx) => {
+    const [name, file] = [await credential.findExisting(ctx), ctx.options["output"]];
+    if (name === null || typeof file !== "string") return name;
+    if ((statSync(file, { throwIfNoEntry: false })?.size ?? 0) > 0) return name;
+    throw new EngineError("NOT_FOUND", `${name} exists, but ${file} does not have its secret`, {
+      hint: `a secret is not shown again, so copy the file from where it was first written, or ${credential.renewal(shellQuote(name), shellQuote(file))}`,
+    });
+  });
+}
+
+/**
+ * Returns the line's file, if any. A line that may run twice needs a name, or each run would make
+ * another credential. It also needs the file, since a shell's `>` would empty that on the second run.
+ */
+function checkedOutput(ctx: AnyContext, credential: Credential): string | undefined {
+  const [file, makesSecret] = [ctx.options["output"]?.toString(), credential.makesSecret(ctx)];
+  if (file !== undefined && !makesSecret)
+    throw new EngineError("USAGE", "this line makes no secret that --output could save");
+  if (ctx.options["ignore-existing"] !== true) return file;
+  const name = credential.missingName(ctx);
+  const output = makesSecret && file === undefined ? ["--output", "FILE"] : [];
+  if (name.length + output.length === 0) return file;
+  const needs = [
+    ...(name.length > 0 ? ["a name, by which a second run finds what the first has made"] : []),
+    ...(output.length > 0 ? ["--output, since a second run has no secret to print"] : []),
+  ];
+  const end = ctx.words.includes("--") ? ctx.words.indexOf("--") : ctx.words.length;
+  throw new Refusal("USAGE", `--ignore-existing needs ${needs.join(", and ")}`, [
+    ctx.words.toSpliced(end, 0, ...name, ...output),
+  ]);
+}
+
+const answerInto =
+  (file: string, ctx: AnyContext, { renewal }: Credential): AnyContext["answer"] =>
+  async (value: { readonly accessKey?: string; readonly name?: string }, text) => {
+    const name = value.accessKey ?? value.name ?? "";
+    const content = `${(ctx.json ? JSON.stringify(value) : text).trimEnd()}\n`;
+    await writePrivateFile(file, content).catch((cause: EngineError) => {
+      const message = `${name} was created, but its secret could not be saved: ${cause.message}`;
+      const hint = `make the file writable, and ${renewal(shellQuote(name), shellQuote(file))}`;
+      throw new EngineError(cause.code, message, { cause, hint });
+    });
+    await ctx.answer({ name, created: true, file }, `created ${name}, with its secret in ${file}`);
+  };

@@ -9,7 +9,7 @@ import { likelyTypo } from "./guesses.ts";
 import { expectedText, parseOptionValue } from "./option-values.ts";
 import { type CommandWords, Refusal } from "./refusal.ts";
 import { type CommandSpec, declaredOptionsOf, type GivenOption, type OptionSpec } from "./spec.ts";
-import { onlyReads, optionGuesses, respelled } from "./usual-options.ts";
+import { asksForFormat, onlyReads, optionGuesses, respelled } from "./usual-options.ts";
 
 /** An argument, and its place among the words. */
 export type Positional = { readonly value: string; readonly index: number };
@@ -86,7 +86,7 @@ function readOrRespell(words: CommandWords, spec: CommandSpec): OptionReading | 
     const option = declared.find(({ name, spellings = [] }) =>
       [name, ...spellings].includes(token.name),
     );
-    if (option === undefined) {
+    if (option === undefined || asksForFormat(spec, option.name, token.value)) {
       const unknown = { spec, words, index, argumentsBefore: positionals.length, argumentCount };
       // An option behind the user's program is the program's, whatever it means to other tools.
       const same = withSeparator === null ? respelled(unknown) : null;

@@ -49,7 +49,7 @@ export function withoutSecret(word: string, at: number, words: CommandWords): st
 }
 
 /** The options of `s3 user create` whose value is the next word. */
-const USER_OPTION = /^--(policy|group|secret-key(-file)?|cluster|timeout)$/;
+const USER_OPTION = /^(-o|--(policy|group|secret-key(-file)?|output|cluster|timeout))$/;
 
 /** `s3 user create` takes a secret behind the name. */
 function withoutSecretArgument(words: CommandWords): CommandWords {

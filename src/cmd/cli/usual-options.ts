@@ -43,6 +43,13 @@ const RELATED_OPTIONS = wordTable({
 const FORMAT_OPTIONS = ["o", "w", "output", "format", "write-out", "output-format"];
 const JSON_FORMATS = ["json", "jsonl", "ndjson"];
 const TEXT_FORMATS = ["text", "table", "simple", "plain", "wide"];
+
+/** Whether `--output` has a format as its value, as in other tools. A secret never goes to a file of that name. */
+export const asksForFormat = (spec: CommandSpec, name: string, value = ""): boolean =>
+  spec.printsSecret === true &&
+  name === "output" &&
+  [...JSON_FORMATS, ...TEXT_FORMATS].includes(value);
+
 /** These options change only what other tools show, so a line without them does the same. */
 const DISPLAY_OPTIONS = `
   v verbose debug q quiet silent P progress no-progress only-show-errors color no-color human-readable

@@ -12,7 +12,7 @@ import { escapeCell } from "../../engine/client/kv.ts";
 import type { RouteArgs } from "../../engine/operations/admin-calls.ts";
 import { retryRulesFor } from "../../engine/operations/round-robin.ts";
 import { random } from "../../engine/os/random.ts";
-import { type FindExisting, ignoringExisting } from "../cli/ignore-existing.ts";
+import { credentialCreator } from "../cli/ignore-existing.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -130,10 +130,15 @@ const rotate = command({
   },
 });
 
-const findToken: FindExisting = async (ctx) => {
-  const { tokens } = await ask(ctx, "GET /tokens", {});
-  const found = tokens.find(({ name }) => name === ctx.args["name"]);
-  return found === undefined ? null : escapeCell(found.name, null);
-};
+const creator = credentialCreator(create, {
+  async findExisting(ctx) {
+    const { tokens } = await ask(ctx, "GET /tokens", {});
+    const found = tokens.find(({ name }) => name === ctx.args["name"]);
+    return found === undefined ? null : escapeCell(found.name, null);
+  },
+  makesSecret: ({ options }) => options["certificate"] !== true,
+  missingName: ({ args }) => (args["name"] === undefined ? ["NAME"] : []),
+  renewal: (name, file) => `give it a second secret with \`cairn token rotate ${name} > ${file}\``,
+});
 
-export const tokenCommands = [ignoringExisting(create, findToken), list, rotate, revoke];
+export const tokenCommands = [creator, list, rotate, revoke];

@@ -4,7 +4,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { ignoringExisting } from "../cli/ignore-existing.ts";
+import { credentialCreator } from "../cli/ignore-existing.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { quoteIfUnsafe } from "./address.ts";
@@ -17,6 +17,7 @@ import {
   fetchLastingKeys,
   IDENTITY_HINTS as hints,
   isDisabledBy,
+  keyRenewal,
   mustChange,
   nameArg,
   namesIn,
@@ -260,11 +261,17 @@ const policyShow = command({
 });
 
 export const identityCommands: readonly CommandSpec[] = [
-  ignoringExisting(userCreate, async (ctx) => {
-    const user = (await fetchLastingKeys(ctx)).find(
-      ({ accessKey, identity }) => accessKey === ctx.args["name"] && identity?.parent === null,
-    );
-    return user === undefined ? null : quoteIfUnsafe(user.accessKey);
+  credentialCreator(userCreate, {
+    async findExisting(ctx) {
+      const user = (await fetchLastingKeys(ctx)).find(
+        ({ accessKey, identity }) => accessKey === ctx.args["name"] && identity?.parent === null,
+      );
+      return user === undefined ? null : quoteIfUnsafe(user.accessKey);
+    },
+    makesSecret: ({ args, options }) =>
+      (args["secret"] ?? options["secret-key"] ?? options["secret-key-file"]) === undefined,
+    missingName: () => [],
+    renewal: keyRenewal,
   }),
   userList,
   userUpdate,

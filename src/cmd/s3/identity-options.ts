@@ -9,7 +9,7 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { readText, type SizeLimit } from "../../engine/os/read-whole.ts";
 import type { Declaration, DeclarationMode } from "../../engine/s3/identity/declaration.ts";
 import { ignoringExisting } from "../cli/ignore-existing.ts";
-import { Refusal } from "../cli/refusal.ts";
+import type { CommandWords } from "../cli/refusal.ts";
 import { type AnyContext, type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { quoteIfUnsafe } from "./address.ts";
 
@@ -164,16 +164,12 @@ export const secondKeyError = ({ accessKey, name }: ReceivedKey): EngineError =>
     },
   );
 
-/** A key without a name is never found again, so each run of a script would make another. */
-export function requireNameToIgnore({
-  options,
-  words,
-}: Pick<AnyContext, "options" | "words">): void {
-  if (options["ignore-existing"] === true && !options["name"])
-    throw new Refusal("USAGE", "--ignore-existing finds a key by its name, and this one has none", [
-      [...words, "--name", "NAME"],
-    ]);
-}
+/** The words that give a name to a key whose line has none. */
+export const missingKeyName = ({ options }: Pick<AnyContext, "options">): CommandWords =>
+  options["name"] || options["access-key"] !== undefined ? [] : ["--name", "NAME"];
+
+export const keyRenewal = (key: string, file: string): string =>
+  `replace the secret with \`cairn s3 key update ${key} --new-secret > ${file}\``;
 
 export function mustChange<T extends object>(change: T): T {
   if (Object.values(change).some((value) => value !== undefined)) return change;

@@ -14,7 +14,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/policy/keys.ts";
-import { ignoringExisting } from "../cli/ignore-existing.ts";
+import { credentialCreator } from "../cli/ignore-existing.ts";
 import { makeStdoutPrivate } from "../cli/out.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { type AnyContext, type Context, command } from "../cli/spec.ts";
@@ -26,8 +26,9 @@ import {
   fetchLastingKeys,
   IDENTITY_ERRORS,
   isDisabledBy,
+  keyRenewal,
+  missingKeyName,
   namesText,
-  requireNameToIgnore,
   secondKeyError,
   secretFrom,
   secretOptions,
@@ -131,6 +132,7 @@ const keyMaker = command({
   examples: [
     "cairn s3 key create --grant 'docs/drafts/*:rwl'",
     "cairn s3 key create --name backups --grant backups:rwld --json",
+    "cairn s3 key create --name app --grant docs:rl --ignore-existing --output app.env",
     "cairn s3 key create --parent alice --expires 30d",
     "cairn s3 key create --access-key web-app --secret-key-file secret.txt --grant docs:rl",
   ],
@@ -144,7 +146,6 @@ const keyMaker = command({
     if (accessKey === undefined && (given ?? file) !== undefined)
       throw new EngineError("USAGE", "a secret needs its --access-key");
     const secretKey = accessKey === undefined ? undefined : await takenOverSecret(ctx.options);
-    if (accessKey === undefined) requireNameToIgnore(ctx);
     const { parent, policy, expires } = ctx.options;
     if (parent === undefined && policy !== undefined)
       throw new EngineError("USAGE", "--policy is for a service account: give its --parent");
@@ -196,9 +197,14 @@ const keyMaker = command({
   },
 });
 
-export const keyCreate = ignoringExisting(keyMaker, async (ctx) => {
-  const found = await findNamesake(ctx);
-  return found === undefined ? null : quoteIfUnsafe(found.accessKey);
+export const keyCreate = credentialCreator(keyMaker, {
+  async findExisting(ctx) {
+    const found = await findNamesake(ctx);
+    return found === undefined ? null : quoteIfUnsafe(found.accessKey);
+  },
+  makesSecret: ({ options }) => options["access-key"] === undefined,
+  missingName: missingKeyName,
+  renewal: keyRenewal,
 });
 
 const updateOptions = [

@@ -18,10 +18,10 @@ import {
 } from "../../engine/s3/api/client-settings.ts";
 import { sharedKeyIdOf } from "../../engine/s3/metadata/bucket-shares.ts";
 import { KEY_RANDOM_BYTES, makeCredentials } from "../../engine/s3/policy/keys.ts";
-import { ignoringExisting } from "../cli/ignore-existing.ts";
+import { credentialCreator } from "../cli/ignore-existing.ts";
 import { type AnyContext, command } from "../cli/spec.ts";
 import { nodeOption, parseHttpUrl, S3_ERRORS, splitObjectPath } from "./address.ts";
-import { fetchLastingKeys, requireNameToIgnore, secondKeyError } from "./identity-options.ts";
+import { fetchLastingKeys, missingKeyName, secondKeyError } from "./identity-options.ts";
 
 function scriptOf(bucket: string, settings: ClientSettings): string {
   const { url, accessKey, secretKey, authority } = settings;
@@ -81,7 +81,6 @@ const sharer = command({
       throw new EngineError("USAGE", "only a whole bucket is shared this way", {
         hint: "`cairn s3 presign BUCKET/KEY` shares one object, and `cairn s3 key create --grant 'BUCKET/PREFIX*:rl'` a prefix",
       });
-    requireNameToIgnore(ctx);
     const { endpoint, name, node } = ctx.options;
     const given = endpoint === undefined ? null : parseHttpUrl("--endpoint", endpoint).origin;
     const cluster = await discoverCluster(ctx.cluster);
@@ -111,7 +110,12 @@ const sharer = command({
   },
 });
 
-export const bucketShare = ignoringExisting(sharer, async (ctx) => {
-  const { bucket } = splitObjectPath(String(ctx.args["bucket"]));
-  return (await findShare(bucket, ctx))?.accessKey ?? null;
+export const bucketShare = credentialCreator(sharer, {
+  async findExisting(ctx) {
+    const { bucket } = splitObjectPath(String(ctx.args["bucket"]));
+    return (await findShare(bucket, ctx))?.accessKey ?? null;
+  },
+  makesSecret: () => true,
+  missingName: missingKeyName,
+  renewal: (key) => `revoke the key with \`cairn s3 key delete ${key}\` and run this again`,
 });

@@ -3,7 +3,7 @@
  * reader sees the old or the new contents, even after a power cut.
  */
 import { constants, type Stats } from "node:fs";
-import { type FileHandle, open, rename, stat } from "node:fs/promises";
+import { type FileHandle, open, rename, rm, stat, writeFile } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../base/errors.ts";
 import { errnoOf, isNoSpace, syncFolder } from "../store/os/file-system.ts";
@@ -39,13 +39,26 @@ export async function replaceFile(
 export const rewriteFile = async (path: string, text: string): Promise<void> =>
   replaceFile(path, text, 0o600, await stat(path));
 
+/** Fails as `replaceFile` would with that many bytes, as far as a trial beside the file can tell. */
+export async function checkReplaceable(path: string, bytes: number): Promise<void> {
+  const temp = temporaryNameOf(path);
+  await rm(temp, { force: true });
+  try {
+    await writeFile(temp, new Uint8Array(bytes), { flag: "wx", mode: 0o600 });
+  } finally {
+    await rm(temp, { force: true });
+  }
+}
+
+const temporaryNameOf = (path: string): string => join(dirname(path), `.${basename(path)}.tmp`);
+
 async function replaced(
   path: string,
   bytes: string | Uint8Array,
   mode: number,
   old: Ownership | null,
 ): Promise<void> {
-  const temp = join(dirname(path), `.${basename(path)}.tmp`);
+  const temp = temporaryNameOf(path);
   // Root may write in another user's directory, where this name could be a link to any file.
   const { O_WRONLY, O_CREAT, O_TRUNC, O_NOFOLLOW } = constants;
   const file = await open(temp, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW, mode);
