@@ -3,6 +3,7 @@
  * its specs; adding a group takes one import and one line here.
  */
 
+import { envCommand } from "./access/env.ts";
 import { loginCommands } from "./access/login.ts";
 import { tlsCommands } from "./access/tls.ts";
 import { backupCommands } from "./backup/backup.ts";
@@ -26,7 +27,6 @@ import { witnessRun } from "./log/witness.ts";
 import { mergeCommands } from "./merge/merge.ts";
 import { mergeExplain, mergeStatus } from "./merge/status.ts";
 import { configShow } from "./node/config.ts";
-import { envCommand } from "./node/env.ts";
 import { nodeCommands } from "./node/node.ts";
 import { serverCommand } from "./node/server.ts";
 import { upCommand } from "./node/up.ts";

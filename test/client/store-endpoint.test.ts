@@ -1,6 +1,6 @@
 /** Which variable names another store in a shell that has the output of `cairn env`. */
 import { afterEach, expect, test } from "bun:test";
-import { awsVariables } from "../../src/cmd/node/aws-variables.ts";
+import { awsVariables } from "../../src/cmd/access/aws-variables.ts";
 import { resolveAccess } from "../../src/engine/client/store-access.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 

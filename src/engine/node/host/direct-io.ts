@@ -7,7 +7,8 @@ import { closeSync, constants, openSync, readSync, write } from "node:fs";
 import { promisify } from "node:util";
 import { dropLeadingBytes } from "../../base/bytes.ts";
 import { errnoOf } from "../../store/os/file-system.ts";
-import { type OpenFile, writeAll } from "./open-files.ts";
+import type { OpenFile } from "./open-files.ts";
+import { writeAll } from "./transfers.ts";
 
 const PAGE_BYTES = 4_096;
 const BUFFER_BYTES = 2 * 1_024 * 1_024;

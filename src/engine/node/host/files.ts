@@ -12,7 +12,6 @@ import {
   mkdirSync,
   open,
   openSync,
-  read,
   readdirSync,
   readSync,
   renameSync,
@@ -22,7 +21,6 @@ import {
 } from "node:fs";
 import { mkdir, readdir, rename, unlink } from "node:fs/promises";
 import { join } from "node:path";
-import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
@@ -48,7 +46,8 @@ import { FileSystemSync } from "./file-system-sync.ts";
 import { DirtyFolders } from "./folder-names.ts";
 import { CachedMeasurement } from "./measured.ts";
 import { UnlinkDetector } from "./name-check.ts";
-import { type OpenFile, OpenFiles, writeAll } from "./open-files.ts";
+import { type OpenFile, OpenFiles } from "./open-files.ts";
+import { readAll, writeAll } from "./transfers.ts";
 import { emptyTrash, newTrashName } from "./trash.ts";
 import { WriteStalls } from "./write-stalls.ts";
 
@@ -61,13 +60,10 @@ const WRITEBACKS_MAX = 4;
 const SYNCFS_FILES_MIN = 64;
 /** The concurrent fsyncs of one `syncAll`, kept low to leave pool threads for the journals. */
 const SYNCS_AT_ONCE = 2;
-/** The longest read that is first tried from the page cache. Longer ones always go to the thread pool. */
-const CACHED_BYTES_MAX = 2 * 1_024 * 1_024;
 const NEW_FOLDER = { recursive: true, mode: 0o700 } as const;
 const CREATE = constants.O_RDWR | constants.O_CREAT;
 
 const openAsync = promisify(open);
-const readAsync = promisify(read);
 const datasync = promisify(fdatasync);
 const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 const systemError = (code: string): Error => Object.assign(new Error(code), { code });
@@ -142,18 +138,7 @@ export class DiskFiles implements Files {
   }
 
   read(file: string, at: number, into: Uint8Array): Future<number> {
-    const reading = this.using(this.transfers, file, false, async ({ fd }) => {
-      let done = 0;
-      if (into.length <= CACHED_BYTES_MAX) {
-        // A missed `readCached` has started the disk read, which often ends within one event-loop
-        // iteration.
-        await nextTurn();
-        done = Math.max(0, readWithoutWaiting(fd, at, into, 0, into.length));
-      }
-      for (let count = 1; done < into.length && count > 0; done += count)
-        count = (await readAsync(fd, into, done, into.length - done, at + done)).bytesRead;
-      return done;
-    });
+    const reading = this.using(this.transfers, file, false, (opened) => readAll(opened, at, into));
     return this.futureOf(reading, (cause) => this.failedRead(file, cause));
   }
 

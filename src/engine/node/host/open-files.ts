@@ -2,9 +2,7 @@
  * The descriptors of one service's files. They stay open between uses, up to a limit. One that is
  * closed while an operation uses it is closed when that ends.
  */
-import { close, closeSync, writev } from "node:fs";
-import { promisify } from "node:util";
-import { dropLeadingBytes } from "../../base/bytes.ts";
+import { close, closeSync } from "node:fs";
 
 export type OpenFile = {
   readonly fd: number;
@@ -18,19 +16,6 @@ export type OpenFile = {
 };
 
 const isClean = (file: OpenFile): boolean => file.writes === file.syncedWrites;
-
-/** The most buffers that one vectored write accepts (IOV_MAX). */
-const PIECES_MAX = 1_024;
-const writeAsync = promisify(writev);
-
-export async function writeAll(opened: OpenFile, at: number, pieces: Uint8Array[]): Promise<true> {
-  for (let [left, to] = [pieces, at]; left.length > 0; opened.writes++) {
-    const { bytesWritten } = await writeAsync(opened.fd, left.slice(0, PIECES_MAX), to);
-    to += bytesWritten;
-    left = dropLeadingBytes(left, bytesWritten);
-  }
-  return true;
-}
 
 export class OpenFiles {
   /** The open files by name, oldest first. */

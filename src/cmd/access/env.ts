@@ -18,9 +18,9 @@ import { listedCluster } from "../../engine/client/discover.ts";
 import { findGateway, isSkewed } from "../../engine/client/find-gateway.ts";
 import { findDirectUrl } from "../../engine/client/reach.ts";
 import { withRetries } from "../../engine/client/retry.ts";
-import { exportedVariables, staleVariables, trustVariables } from "../access/client-variables.ts";
 import { command } from "../cli/spec.ts";
 import { awsVariables, NO_ENDPOINT } from "./aws-variables.ts";
+import { exportedVariables, staleVariables, trustVariables } from "./client-variables.ts";
 
 /** The timeout of a status request. A running node answers within milliseconds. */
 const ASK_MS = 2_000;
