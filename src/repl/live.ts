@@ -9,7 +9,7 @@ import { COMMANDS } from "../engine/sim/scenario/command-table.ts";
 import { answerLine } from "../engine/sim/scenario/grammar.ts";
 import { wrapList } from "../engine/sim/scenario/help.ts";
 import { Scenario } from "../engine/sim/scenario/script.ts";
-import { errorLine } from "../engine/sim/scenario/verbs.ts";
+import { errorLine } from "../engine/sim/world/error-line.ts";
 import type { TypedLine } from "./pipe.ts";
 import { shellSyntaxIn } from "./shell-syntax.ts";
 

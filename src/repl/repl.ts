@@ -17,7 +17,7 @@ import {
   type VerbCall,
   withoutComment,
 } from "../engine/sim/scenario/grammar.ts";
-import { errorLine } from "../engine/sim/scenario/verbs.ts";
+import { errorLine } from "../engine/sim/world/error-line.ts";
 import { appendHistory, HISTORY_COUNT_MAX, historyFile, openHistory } from "./history.ts";
 import { HistorySearch } from "./history-search.ts";
 import { isControl, Keyboard, type Keystroke } from "./keyboard.ts";

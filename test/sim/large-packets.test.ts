@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { kvPutRequest } from "../../src/engine/sim/paxos/clients.ts";
-import { linksTouching } from "../../src/engine/sim/scenario/slow-verb.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
+import { linksTouching } from "../../src/engine/sim/world/network.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
 const [a, b, c] = [nodeId("a"), nodeId("b"), nodeId("c")];

@@ -1,8 +1,8 @@
 /** Slow links and counts for tests of three simulated nodes. */
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { linksTouching } from "../../src/engine/sim/scenario/slow-verb.ts";
 import type { AnyWorld } from "../../src/engine/sim/world/any-world.ts";
 import type { LinkFaults } from "../../src/engine/sim/world/network.ts";
+import { linksTouching } from "../../src/engine/sim/world/network.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
 export const [A, B, C] = [nodeId("a"), nodeId("b"), nodeId("c")];

@@ -10,11 +10,11 @@ import { SIGNING_STALL_MS } from "../../src/engine/log/merge/promotion/failover.
 import { mayRead } from "../../src/engine/paxos/core/reads.ts";
 import { kvPutRequest, kvReadRequest } from "../../src/engine/sim/paxos/clients.ts";
 import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
-import { linksTouching } from "../../src/engine/sim/scenario/slow-verb.ts";
 import { BURSTS } from "../../src/engine/sim/slow/bursts.ts";
 import { SlowCluster } from "../../src/engine/sim/slow/cluster.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { setFile } from "../../src/engine/sim/world/disk.ts";
+import { linksTouching } from "../../src/engine/sim/world/network.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
 

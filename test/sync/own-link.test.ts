@@ -1,7 +1,7 @@
 /** A leader asks itself for a hold over a link, which can break like any other. */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { profileNamed } from "../../src/engine/sim/sync/area.ts";
+import { profileNamed } from "../../src/engine/sim/sync/profiles.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";

@@ -5,7 +5,7 @@
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
 import { helperEnvironment, selfCommand } from "../../engine/os/self.ts";
-import type { SeedBounds } from "../../engine/sim/scenario/area.ts";
+import type { SeedBounds } from "../../engine/sim/seeds/seed-options.ts";
 import {
   joinHashes,
   type SeedRange,

@@ -5,7 +5,8 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { readText, SCENARIO_LIMIT } from "../../engine/os/read-whole.ts";
 import { writeNamedFile } from "../../engine/os/write-file.ts";
-import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/scenario/area.ts";
+import { type Area, areaNamed } from "../../engine/sim/scenario/area.ts";
+import type { SeedBounds } from "../../engine/sim/seeds/seed-options.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { nullIfAborted } from "../cli/until-aborted.ts";
 

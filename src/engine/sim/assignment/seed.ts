@@ -8,7 +8,7 @@ import { nextBelow, nextChance, pickRandom, prng } from "../../base/prng.ts";
 import { newOrigin, type Site } from "../../csi/ownership.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import {
   drawClockRates,
   healLinks,

@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { pluralized } from "../../base/text.ts";
 import type { History, SessionSim } from "../scenario/session-access.ts";
-import { reportError } from "../scenario/verbs.ts";
+import { reportError } from "../world/error-line.ts";
 import { type Fault, faultsIn } from "./faults.ts";
 import { type Rerun, rerun } from "./rerun.ts";
 

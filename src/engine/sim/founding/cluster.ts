@@ -18,7 +18,6 @@ import { versionsIn } from "../../store/versions.ts";
 import type { SyncConfig } from "../../sync/state.ts";
 import { SimFiles } from "../host/files.ts";
 import type { PaxosWorldOptions, SyncProfile } from "../paxos/world.ts";
-import { JOIN_KINDS } from "../scenario/words.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { DAEMON } from "../world/process.ts";
 import {
@@ -29,7 +28,7 @@ import {
   JoinProcess,
   joinConfigOf,
 } from "./join.ts";
-import { describeJoin, type JoinConfig, joinWire, shortenIds } from "./messages.ts";
+import { describeJoin, JOIN_KINDS, type JoinConfig, joinWire, shortenIds } from "./messages.ts";
 
 /** The address of a second node with a member's name. */
 export const TWIN_ADDRESS = "x" as NodeId;

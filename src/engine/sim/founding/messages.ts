@@ -6,7 +6,6 @@ import type { NodeId } from "../../base/ids.ts";
 import type { FounderReport } from "../../paxos/cluster/founding.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { describePaxos, paxosWire } from "../paxos/world.ts";
-import { JOIN_KINDS } from "../scenario/words.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { describeBody } from "../world/describe.ts";
 import { kindOf } from "../world/process.ts";
@@ -55,3 +54,11 @@ export function describeJoin(message: unknown): string {
   const { name: _, terms: __, ...shown } = { name: "", terms: "", ...body.report };
   return shortenIds(`${body.kind} ${describeBody(shown)}`);
 }
+
+/** These message kinds stand for `POST /join`, and exist only in the simulator. */
+export const JOIN_KINDS: readonly string[] = [
+  "join.hello",
+  "join.report",
+  "join.enter",
+  "join.welcome",
+];

@@ -10,8 +10,7 @@ import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/p
 import { PEER_DETECT_MS } from "../../operations/join/callers.ts";
 import { kvPutRequest, kvReadRequest } from "../paxos/clients.ts";
 import { checkNoFalseOldCopy, findStuckWrite } from "../paxos/liveness.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
-import { JOIN_KINDS } from "../scenario/words.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import {
   drawClockRates,
   endOneFault,
@@ -27,6 +26,7 @@ import { randomPaxosOptions } from "../sync/seed.ts";
 import { runFor } from "../world/steer.ts";
 import { FoundingCluster, TWIN_ADDRESS } from "./cluster.ts";
 import { JOIN_PROCESS } from "./join.ts";
+import { JOIN_KINDS } from "./messages.ts";
 
 const SEED_EVENTS = 4_000;
 const FAULTS = [

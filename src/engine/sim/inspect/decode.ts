@@ -2,6 +2,7 @@
  * Decodes a message or a stored row for `show`, down to the batches, commands and entries that it
  * carries. Bytes that no codec here knows are printed as text or in hex, and never guessed at.
  */
+
 import { readU64be } from "../../base/bytes.ts";
 import type { Db, Op, Snapshot } from "../../base/effects.ts";
 import { unlessFailed } from "../../base/errors.ts";
@@ -32,7 +33,7 @@ import { type Stamp, stampText } from "../../volume/stamp.ts";
 import { mapRow } from "../../volume/stored-map.ts";
 import { answers, requests } from "../../wire/messages.ts";
 import { BLOCK_BYTES, type BlockRun, DATA, SUM_BYTES } from "../../wire/volume-messages.ts";
-import { contentText } from "../volume/io-verbs.ts";
+import { SECTOR_BYTES } from "../host/files.ts";
 import { applyFlush, DiskSnapshot, emptyDisk } from "../world/disk.ts";
 
 /** The most items of a list, and the most bytes of a value, that are ever printed. */
@@ -257,4 +258,16 @@ export function detailOf(label: string, value: unknown): Detail {
     else if (name !== "kind" || typeof kind !== "string") fields.push(`${name}=${text}`);
   }
   return { text: labelled(typeof kind === "string" ? kind : "").trimEnd(), fields, items };
+}
+
+/** Describes data, as in `4096 bytes of 0xaa, 512 bytes of 0x00`. Data that no verb wrote is shown by its hash. */
+export function contentText(data: Uint8Array): string {
+  const runs: string[] = [];
+  for (let from = 0, to = 1; from < data.length; from = to++) {
+    while (to < data.length && data[to] === data[from]) to++;
+    if (runs.length > data.length / SECTOR_BYTES)
+      return `${data.length} bytes with SHA-256 ${Bun.SHA256.hash(data, "hex").slice(0, 16)}…`;
+    runs.push(`${to - from} bytes of 0x${data.subarray(from, from + 1).toHex()}`);
+  }
+  return runs.join(", ");
 }

@@ -8,7 +8,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { DAEMON } from "../world/process.ts";
 import { logFormatForSeed, MergeRun } from "./run.ts";

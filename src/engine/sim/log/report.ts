@@ -12,8 +12,8 @@ import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.
 import { chooseSignSize, quorumFormula } from "../../log/merge/publish/choose.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
-import { reportError } from "../scenario/verbs.ts";
 import type { LineKind } from "../world/causes.ts";
+import { reportError } from "../world/error-line.ts";
 import { DAEMON, labelOf } from "../world/process.ts";
 import { isNeverHidden, withMark } from "../world/trace.ts";
 import type { ScriptedLog } from "./scripted.ts";

@@ -4,7 +4,7 @@
  * published without the quorum (I10), and everything must be once the faults stop.
  */
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { endOneFault, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { promotionPart, randomRoles } from "./promotion-seed.ts";
 import { MergeRun } from "./run.ts";

@@ -37,14 +37,9 @@ import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
 import { runSlowSeed } from "../slow/seed.ts";
-import {
-  profileNamed,
-  readHistoryArgs,
-  syncConditions,
-  syncExamples,
-  syncTransitions,
-} from "../sync/area.ts";
+import { readHistoryArgs, syncConditions, syncExamples, syncTransitions } from "../sync/area.ts";
 import { type PaxosSim, paxosVerbs } from "../sync/paxos-verbs.ts";
+import { profileNamed } from "../sync/profiles.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { syncVerbs } from "../sync/verbs.ts";
 import { SCENARIO_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";

@@ -16,7 +16,7 @@ import { bucketRef, NO_ATTRIBUTES } from "../s3/command-parts.ts";
 import { failureCodeOf, outcomeText } from "../s3/replies.ts";
 import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { Swarm } from "../seeds/swarm.ts";
 import { randomPaxosOptions, SyncPart } from "../sync/seed.ts";

@@ -26,7 +26,7 @@ import { Operations } from "../operations/operations.ts";
 import { PaxosCluster } from "../paxos/world.ts";
 import { randomS3Settings } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { randomPaxosOptions, SyncPart } from "../sync/seed.ts";
 import { VolumeCluster } from "../volume/cluster.ts";

@@ -20,7 +20,7 @@ import { PaxosCluster } from "../paxos/world.ts";
 import { awaitConversions, withClassChanges } from "../s3/erasure-seed.ts";
 import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { Swarm } from "../seeds/swarm.ts";
 import { randomPaxosOptions, SyncPart } from "../sync/seed.ts";

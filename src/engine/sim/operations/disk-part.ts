@@ -4,15 +4,18 @@
  * - D-bare: no node mistakes a bare mount point for its disk.
  * - D-known: no node forgets a disk that has data.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
+import type { Task } from "../../host/task.ts";
+import type { CommandDeps } from "../../operations/deps.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { DRIVE_ACTIONS, type Drive, type Drives, NODE_DIR } from "../host/drives.ts";
 import type { S3Checkers } from "../s3/checkers.ts";
 import { sealedChunksIn } from "../s3/stored.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
-import { useDisk } from "./disk-verbs.ts";
+import { adminNodeOf } from "./admin-transport.ts";
 import type { Operations } from "./operations.ts";
 import { hasData } from "./running-disks.ts";
 
@@ -82,4 +85,10 @@ export function diskSeedPart(operations: Operations, checkers: S3Checkers, rng: 
       return null;
     },
   };
+}
+
+export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<string[]> {
+  const request = { body: { dir } };
+  const disk = yield* deps.admin(adminNodeOf(id), "POST /disks/use", deps.timeoutMs, request);
+  return [`${id} uses ${disk.dir}`];
 }

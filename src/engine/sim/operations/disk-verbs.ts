@@ -1,22 +1,15 @@
 /**
  * The verbs for the data disks of whole nodes: `node use-disk`, and what happens to a disk on its machine.
  */
+
 import { EngineError } from "../../base/errors.ts";
-import type { Task } from "../../host/task.ts";
-import type { CommandDeps } from "../../operations/deps.ts";
 import { DRIVE_ACTIONS, isOwnDir } from "../host/drives.ts";
 import type { S3Sim } from "../s3/simulation.ts";
 import { sealedChunksIn } from "../s3/stored.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong } from "../scenario/words.ts";
-import { adminNodeOf } from "./admin-transport.ts";
+import { useDisk } from "./disk-part.ts";
 import { type OperatorSim, runCommand } from "./verbs.ts";
-
-export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<string[]> {
-  const request = { body: { dir } };
-  const disk = yield* deps.admin(adminNodeOf(id), "POST /disks/use", deps.timeoutMs, request);
-  return [`${id} uses ${disk.dir}`];
-}
 
 export const dataDiskVerbs: readonly Verb<OperatorSim & { readonly s3: S3Sim }>[] = [
   {

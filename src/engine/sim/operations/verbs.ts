@@ -13,9 +13,9 @@ import { awaitStop, letGo, letGoText, stopText } from "../../operations/stop-wai
 import { attempt } from "../../operations/tasks.ts";
 import { setZone, zoneText } from "../../operations/zones.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
-import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import type { PaxosSim } from "../sync/paxos-verbs.ts";
+import { reportError } from "../world/error-line.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { COMMAND_TIMEOUT_MS, type Operations } from "./operations.ts";
 

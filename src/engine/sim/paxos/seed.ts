@@ -13,7 +13,7 @@ import { firstVersionIn } from "../../paxos/core/commit.ts";
 import { storedAccepted } from "../../paxos/records.ts";
 import { decodeBatch } from "../../store/batch.ts";
 import { versionsIn } from "../../store/versions.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import {
   delayMessages,
   endOneFault,

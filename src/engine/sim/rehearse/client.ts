@@ -4,7 +4,6 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Trace } from "../world/trace.ts";
-import type { DataLoss } from "./verdict.ts";
 
 /** Polls the state of a write, and records it in its service's ledger once it is acknowledged. */
 export type PollWrite = () => "waiting" | "acknowledged" | "failed";
@@ -94,3 +93,12 @@ export class RehearsalClient {
     return false;
   }
 }
+
+/** Acknowledged data that no disk holds any more. */
+export type DataLoss = {
+  readonly service: string;
+  /** What was lost, in the singular, such as `acknowledged key`. */
+  readonly noun: string;
+  readonly count: number;
+  readonly why: string;
+};

@@ -4,16 +4,10 @@
  */
 import { pluralized } from "../../base/text.ts";
 import { printCalls } from "../scenario/grammar.ts";
-import { errorLine } from "../scenario/verbs.ts";
+import { errorLine } from "../world/error-line.ts";
+import type { DataLoss } from "./client.ts";
 import type { RefusedStep, Rehearsal, RehearsalRun } from "./rehearsal.ts";
-import {
-  type Assumption,
-  type DataLoss,
-  lossText,
-  outageText,
-  type RunVerdict,
-  secondsText,
-} from "./verdict.ts";
+import { type Assumption, lossText, outageText, type RunVerdict, secondsText } from "./verdict.ts";
 
 /** The outcomes, from the best to the worst. */
 const OUTCOMES = ["ok", "unknown", "refused", "outage", "loss"] as const;

@@ -1,22 +1,15 @@
 /**
  * What one run of a rehearsal found, as data and as lines (docs/design/simulator.md).
  */
+
 import { pluralized } from "../../base/text.ts";
+import type { DataLoss } from "./client.ts";
 
 export type Outage = {
   readonly service: string;
   /** The longest time that the service's client waited for an acknowledged write. */
   readonly longestMs: number;
   readonly staysDown: boolean;
-};
-
-/** Acknowledged data that no disk holds any more. */
-export type DataLoss = {
-  readonly service: string;
-  /** What was lost, in the singular, such as `acknowledged key`. */
-  readonly noun: string;
-  readonly count: number;
-  readonly why: string;
 };
 
 /** A fact of the real cluster that its world lacks, and on which a run depends. */

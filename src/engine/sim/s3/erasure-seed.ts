@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { codingTotalsIn } from "../../s3/metadata/chunk-table.ts";
 import { isReviewDue } from "../../s3/metadata/review.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { Swarm } from "../seeds/swarm.ts";
 import { assignZonesRequest } from "../seeds/zones.ts";

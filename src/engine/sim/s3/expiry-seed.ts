@@ -21,7 +21,7 @@ import {
   stampId,
   stampText,
 } from "../../s3/metadata/schema.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { Swarm } from "../seeds/swarm.ts";
 import { runFor } from "../world/steer.ts";

@@ -12,7 +12,7 @@ import { deletionOf } from "../../s3/metadata/commands.ts";
 import { subscriberLags } from "../../s3/metadata/feed/read.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { prefixes, stampText } from "../../s3/metadata/schema.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
 import { bucketOf } from "./cluster.ts";

@@ -10,7 +10,7 @@ import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
 import { SPREADS_FORMAT, s3FormatOf } from "../../s3/metadata/format.ts";
 import { isReadableFrom } from "../../s3/metadata/layout.ts";
 import { PAGE_BYTES } from "../host/base-files.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { assignZonesRequest } from "../seeds/zones.ts";
 import { runFor } from "../world/steer.ts";

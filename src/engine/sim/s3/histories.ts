@@ -4,7 +4,7 @@
  *   S-copy    no write to its source lies between the version that a copy read and the copy
  *   S-once    a key that is only written with If-None-Match, and never deleted, has one winner
  */
-import type { KeyWrite } from "../whatif/fates.ts";
+import type { KeyWrite } from "../world/write-fates.ts";
 import type { SimS3Request } from "./replies.ts";
 
 export type ObjectWrite = Pick<KeyWrite, "content" | "version"> & { request: SimS3Request | null };

@@ -10,7 +10,7 @@ import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { S3Settings } from "../../s3/chunks/deps.ts";
 import { filesOn, nodesOf } from "../../s3/metadata/layout.ts";
 import { COPY_COUNT } from "../../s3/metadata/schema.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { Swarm } from "../seeds/swarm.ts";
 import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";

@@ -6,10 +6,10 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { RunVerdict } from "../rehearse/verdict.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import type { Subject } from "../whatif/subject.ts";
-import type { AnyWorld, Violation } from "../world/any-world.ts";
+import type { AnyWorld } from "../world/any-world.ts";
 import type { OpenRequest } from "../world/requests.ts";
-import type { ActionRecording } from "../world/tape.ts";
 import { withCommands } from "./commands.ts";
 import type { VerbCall } from "./grammar.ts";
 import type { VerbInfo, VerbService } from "./verb-info.ts";
@@ -28,28 +28,6 @@ export type Condition<S extends Simulation> = {
   readonly name: string;
   readonly summary: string;
   holds(sim: S, argument: string): boolean;
-};
-
-export type SeedReport = {
-  readonly seed: number;
-  readonly events: number;
-  readonly traceHash: string;
-  readonly violation: Violation | null;
-  readonly marks: ReadonlyMap<string, number>;
-};
-
-/** The parameters of a seed that the user may fix. The rest are random. */
-export type SeedBounds = {
-  /** The number of simulator events after which the run stops injecting faults. */
-  readonly eventsMax?: number | undefined;
-  readonly nodeCount?: number | undefined;
-};
-
-export type SeedOptions = SeedBounds & {
-  /** Called with each world that the seed creates, before anything happens in it. */
-  readonly onWorld?: ((world: AnyWorld) => void) | undefined;
-  /** Records the run's random actions, or replays a subset of them for shrinking. */
-  readonly tape?: ActionRecording | undefined;
 };
 
 export type AreaSpec<S extends Simulation> = {

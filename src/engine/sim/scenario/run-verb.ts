@@ -3,6 +3,7 @@
  * that it ends with.
  */
 import { formatDuration } from "../../base/units.ts";
+import { reportError } from "../world/error-line.ts";
 import { foldRepeats, routineCounts, routineNounOf, shapeOf } from "../world/fold.ts";
 import { type RunEnd, runFor, runUntil } from "../world/steer.ts";
 import { isNeverHidden, type LineFilter } from "../world/trace.ts";
@@ -10,7 +11,7 @@ import type { Verb } from "./area.ts";
 import { isTimer, PERIODIC_TIMER } from "./cause-of.ts";
 import { breakLine, noteLine } from "./grammar.ts";
 import { MESSAGES } from "./topics/messages.ts";
-import { reportError, type ScenarioSim } from "./verbs.ts";
+import type { ScenarioSim } from "./verbs.ts";
 import { causalMessages, MESSAGE_LINE } from "./why.ts";
 import type { VerbArgs } from "./words.ts";
 

@@ -2,9 +2,11 @@
  * The verb `slow`, which every area has. It makes disks, processors or links slow, or a step of the
  * merge stuck, until further notice.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import type { AnyWorld } from "../world/any-world.ts";
+import { linksTouching } from "../world/network.ts";
 import type { Simulation, Verb } from "./area.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
 
@@ -70,12 +72,3 @@ function stickStep(world: AnyWorld, words: VerbArgs): string[] {
   world.setStuckProcess(node, step === "none" ? null : step);
   return [`${node}: ${step === "none" ? "no step" : `each run of ${step}`} is stuck`];
 }
-
-/** Returns both directions of each link that has one of `ends` at an end. */
-export const linksTouching = (
-  ends: readonly NodeId[],
-  all: readonly NodeId[],
-): { from: NodeId; to: NodeId }[] =>
-  all
-    .flatMap((from) => all.map((to) => ({ from, to })))
-    .filter(({ from, to }) => from !== to && (ends.includes(from) || ends.includes(to)));

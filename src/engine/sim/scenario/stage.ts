@@ -18,6 +18,7 @@ import { castFault, rolesIn } from "../whatif/question.ts";
 import { Trial } from "../whatif/trial.ts";
 import { trialVerbs } from "../whatif/verbs.ts";
 import { NO_CAUSE } from "../world/causes.ts";
+import { errorLine, reportError } from "../world/error-line.ts";
 import type { VerbFailure } from "../world/trace.ts";
 import { type Area, type RunningSim, runVerb, type Verb } from "./area.ts";
 import { Breakpoints, breakVerb } from "./breaks.ts";
@@ -27,7 +28,7 @@ import { printCalls, type VerbCall } from "./grammar.ts";
 import { forEachNode, inOwnVerbs, type NodesOfWord } from "./node-lists.ts";
 import { runVerbs } from "./run-verb.ts";
 import { NO_SESSION, type SessionAccess, type SessionSim } from "./session-access.ts";
-import { errorLine, reportError, type ScenarioSim, worldVerbs } from "./verbs.ts";
+import { type ScenarioSim, worldVerbs } from "./verbs.ts";
 import { COMMAND_PREFIX, setWhyTarget, whyVerbs } from "./why.ts";
 import { VerbArgs } from "./words.ts";
 

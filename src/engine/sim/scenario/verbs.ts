@@ -5,7 +5,7 @@
  */
 
 import type { Db } from "../../base/effects.ts";
-import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
 import { keyOwner } from "../../store/keys.ts";
@@ -15,7 +15,13 @@ import type { Trial } from "../whatif/trial.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { crashPointText } from "../world/crash-points.ts";
 import { DB_NAMES, diffDisks } from "../world/disk.ts";
-import { type Frame, type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
+import {
+  type Frame,
+  type FrameMatch,
+  linksTouching,
+  matchesFrame,
+  matchText,
+} from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { runNow } from "../world/steer.ts";
 import { collectTrace, type RunningSim, type Simulation, type Verb } from "./area.ts";
@@ -23,7 +29,7 @@ import type { Breakpoints } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
-import { linksTouching, slowVerb } from "./slow-verb.ts";
+import { slowVerb } from "./slow-verb.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
 
 /** What the world verbs act on: the open simulation, and what watches it. */
@@ -270,16 +276,6 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   ...diskVerbs,
   ...fileVerbs,
 ];
-
-/** An error as a scenario shows it. */
-export const errorLine = (code: string, detail: string): string => `error[${code}]: ${detail}`;
-
-/** Makes the present verb fail without throwing, and returns the line of its error. */
-export const reportError = (
-  { trace }: Pick<AnyWorld, "trace">,
-  code: string,
-  detail: string,
-): string => errorLine(code, trace.report(errorCodeOf(code), detail));
 
 export function queueLines(world: AnyWorld, showsPeriodic = true): string[] {
   const whenText = (atMs: number): string =>

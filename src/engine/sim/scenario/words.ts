@@ -9,6 +9,7 @@ import { nearestWord } from "../../base/nearest.ts";
 import { parseDuration, parseSize } from "../../base/units.ts";
 import { answers, requests } from "../../wire/messages.ts";
 import { volumeMessages } from "../../wire/volume-messages.ts";
+import { JOIN_KINDS } from "../founding/messages.ts";
 import type { FrameMatch } from "../world/network.ts";
 import type { VerbCall } from "./grammar.ts";
 
@@ -241,14 +242,6 @@ export class VerbArgs {
     return text === REGISTER ? REGISTER : nodeId(text);
   }
 }
-
-/** These message kinds stand for `POST /join`, and exist only in the simulator. */
-export const JOIN_KINDS: readonly string[] = [
-  "join.hello",
-  "join.report",
-  "join.enter",
-  "join.welcome",
-];
 
 export const messageKinds = (): readonly string[] => [
   ...requests.kinds,

@@ -8,13 +8,13 @@ import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { DEAD_LINK_MS, IDLE_LINK_MS } from "../../host/link-watch.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { diffDisks } from "../world/disk.ts";
 import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
 import { runFaultPhase } from "../world/tape.ts";
 import type { World } from "../world/world.ts";
 import { Moments } from "./moments.ts";
+import type { SeedOptions, SeedReport } from "./seed-options.ts";
 import { Stragglers } from "./stragglers.ts";
 import { Swarm } from "./swarm.ts";
 

@@ -5,7 +5,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
-import type { Area, SeedBounds, SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { Area } from "../scenario/area.ts";
 import { parseBreakpoint } from "../scenario/breaks.ts";
 import { parseCalls } from "../scenario/grammar.ts";
 import { queueLines } from "../scenario/verbs.ts";
@@ -13,6 +13,7 @@ import { VerbArgs } from "../scenario/words.ts";
 import { DESIGNS } from "../steps/designs.ts";
 import { StepWatcher } from "../steps/progress.ts";
 import type { AnyWorld } from "../world/any-world.ts";
+import type { SeedBounds, SeedOptions, SeedReport } from "./seed-options.ts";
 
 /** The seeds in `[from, to)`. */
 export type SeedRange = { readonly from: number; readonly to: number };

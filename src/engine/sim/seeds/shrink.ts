@@ -4,8 +4,9 @@
  * one command line that reproduces the failure. The same seed always shrinks to the same actions.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Area, SeedBounds, SeedReport } from "../scenario/area.ts";
+import type { Area } from "../scenario/area.ts";
 import { ActionRecording } from "../world/tape.ts";
+import type { SeedBounds, SeedReport } from "./seed-options.ts";
 import { runSeedToViolation } from "./seeds.ts";
 
 /** Maximum reruns of the seed. Each takes a fraction of a second. */

@@ -15,7 +15,7 @@ import { SigningProbe } from "../rehearse/log.ts";
 import { S3Probe } from "../rehearse/s3.ts";
 import { VolumeProbe } from "../rehearse/volume.ts";
 import { S3Sim } from "../s3/simulation.ts";
-import { profileNamed } from "../sync/area.ts";
+import { profileNamed } from "../sync/profiles.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { type ScenarioVolume, ScriptedVolumes } from "../volume/scripted.ts";
 

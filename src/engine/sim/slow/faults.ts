@@ -5,9 +5,9 @@
 import type { NodeId } from "../../base/ids.ts";
 import { type Prng, pickRandom } from "../../base/prng.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
-import { linksTouching } from "../scenario/slow-verb.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { LinkFaults, Network } from "../world/network.ts";
+import { linksTouching } from "../world/network.ts";
 import type { SlowCluster } from "./cluster.ts";
 
 export type LastingFault = {

@@ -7,32 +7,19 @@ import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING } from "../../paxos/config.ts";
 import { paxosTransitions } from "../../paxos/state.ts";
 import { holdTransitions, providerTransitions, requesterTransitions } from "../../sync/phases.ts";
-import {
-  DEFAULT_LIMITS,
-  STOP_AND_WAIT_LIMITS,
-  SYNC_TIMING,
-  type SyncLimits,
-} from "../../sync/state.ts";
 import { leaseEnded, revisionVerbs } from "../kv/verbs.ts";
 import { runPaxosSeed } from "../paxos/seed.ts";
-import { NODES_MAX, type SyncProfile } from "../paxos/world.ts";
-import {
-  type Area,
-  type Condition,
-  defineArea,
-  type SeedOptions,
-  type SeedReport,
-} from "../scenario/area.ts";
+import { NODES_MAX } from "../paxos/world.ts";
+import { type Area, type Condition, defineArea } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { didYouMean, type VerbArgs } from "../scenario/words.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { paxosSubject, syncSubject } from "../whatif/store-subjects.ts";
 import { type PaxosSim, paxosVerbs } from "./paxos-verbs.ts";
+import { profileNamed } from "./profiles.ts";
 import { type Laggards, ScriptedPaxos } from "./scripted.ts";
 import { runSyncSeed } from "./seed.ts";
 import { syncVerbs } from "./verbs.ts";
-
-/** Scenarios use a sync window so small that a small store fills it. */
-const SCENARIO_LIMITS: SyncLimits = { ...DEFAULT_LIMITS, windowChunks: 8 };
 
 /** The most versions that a world may begin with. Longer histories are built by a scenario's own writes. */
 const LAST_MAX = 10_000;
@@ -104,22 +91,6 @@ function laggardsOf(words: VerbArgs, nodeCount: number): Laggards | null {
   if (2 * ids.length >= nodeCount)
     throw words.refuse(`laggard=${text}: a majority of the ${nodeCount} nodes must go on`);
   return { ids, at: Number(at) };
-}
-
-/** The profile `seed` is the basic protocol: all versions held, one chunk at a time, no resume. */
-export function profileNamed(
-  name: "seed" | "default",
-  chunkKeys: number,
-  mode: SyncProfile["mode"],
-): SyncProfile {
-  const isSeed = name === "seed";
-  return {
-    limits: { ...(isSeed ? STOP_AND_WAIT_LIMITS : SCENARIO_LIMITS), chunkKeys },
-    timing: SYNC_TIMING,
-    isResuming: !isSeed,
-    holdsAll: isSeed,
-    mode,
-  };
 }
 
 /** Refuses a misspelt phase, which would never be reached. */

@@ -15,7 +15,7 @@ import { drawConcurrency, kvDeleteRequest, kvPutRequest, PaxosClients } from "..
 import { checkNoFalseOldCopy, findStuckWrite } from "../paxos/liveness.ts";
 import { RandomMemberChanges } from "../paxos/member-moves.ts";
 import { applyLagForSeed, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import {
   drawClockRates,
   endOneFault,

@@ -5,7 +5,7 @@ import { fromUtf8 } from "../../base/bytes.ts";
 import { type KvCommand, kvResultCodec } from "../../kv/commands.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import type { PaxosCall } from "../paxos/world.ts";
-import type { KeyWrite } from "../whatif/fates.ts";
+import type { KeyWrite } from "../world/write-fates.ts";
 
 export type KeyRequest = RequestOf<"kv.put" | "kv.delete"> | KvCommand;
 

@@ -3,7 +3,7 @@
  * It knows nothing of owners or epochs: only the clients' requests, the responses, and their order.
  */
 import { SECTOR_BYTES } from "../host/files.ts";
-import type { Fate } from "../whatif/facts.ts";
+import type { Fate } from "../world/write-fates.ts";
 import { hex, type Sectors, sectorValuesIn } from "./history.ts";
 
 /** When a client connection first wrote and when it left, in the history's logical time. */

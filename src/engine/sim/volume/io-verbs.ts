@@ -15,6 +15,7 @@ import {
   ZERO,
 } from "../../wire/volume-messages.ts";
 import { SECTOR_BYTES } from "../host/files.ts";
+import { contentText } from "../inspect/decode.ts";
 import type { Verb } from "../scenario/area.ts";
 import { noteLine } from "../scenario/grammar.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
@@ -61,18 +62,6 @@ function clientOf({ cluster }: ScriptedVolumes, words: VerbArgs): Omit<IoRequest
   const via = words.key("via");
   const client = words.key("client") ?? "1";
   return { client, via: via === null ? null : nodeAmong(cluster.nodeIds, via) };
-}
-
-/** Describes data, as in `4096 bytes of 0xaa, 512 bytes of 0x00`. Data that no verb wrote is shown by its hash. */
-export function contentText(data: Uint8Array): string {
-  const runs: string[] = [];
-  for (let from = 0, to = 1; from < data.length; from = to++) {
-    while (to < data.length && data[to] === data[from]) to++;
-    if (runs.length > data.length / SECTOR_BYTES)
-      return `${data.length} bytes with SHA-256 ${Bun.SHA256.hash(data, "hex").slice(0, 16)}…`;
-    runs.push(`${to - from} bytes of 0x${data.subarray(from, from + 1).toHex()}`);
-  }
-  return runs.join(", ");
 }
 
 const extentsText = (extents: readonly Extent[]): string =>

@@ -20,8 +20,8 @@ import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator
 import { commandOwner } from "../../volume/operator/owner-calls.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { runVerb, type Verb } from "../scenario/area.ts";
-import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
+import { reportError } from "../world/error-line.ts";
 import { runFor } from "../world/steer.ts";
 import { mirrorAmong } from "./io-verbs.ts";
 import {

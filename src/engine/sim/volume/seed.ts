@@ -14,7 +14,7 @@ import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/table-page.ts";
 import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
-import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import {
   drawClockRates,
   isAgedSeed,

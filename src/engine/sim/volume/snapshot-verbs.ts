@@ -16,9 +16,10 @@ import type { VolumeNode } from "../../volume/node.ts";
 import { blocksIn, rangeText } from "../../volume/runs.ts";
 import type { Layer } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
+import { contentText } from "../inspect/decode.ts";
 import type { Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";
-import { contentText, readRangeArgs } from "./io-verbs.ts";
+import { readRangeArgs } from "./io-verbs.ts";
 import {
   type ScenarioVolume,
   type ScriptedVolumes,

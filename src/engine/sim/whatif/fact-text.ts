@@ -2,7 +2,8 @@
  * Puts facts into words, for `outcome` and the table of `whatif`.
  */
 import { escapeLine } from "../../base/text.ts";
-import type { Change, Fact, FactKind, FactValues, Fate, NodeState } from "./facts.ts";
+import type { Fate } from "../world/write-fates.ts";
+import type { Change, Fact, FactKind, FactValues, NodeState } from "./facts.ts";
 
 /** A clause names at most this many subjects, and counts the others. */
 const SUBJECTS_MAX = 4;

@@ -2,25 +2,10 @@
  * The state of a world as a list of facts, and the difference between two such lists. A row of `whatif`
  * claims nothing but its difference from the run without the fault.
  */
+import type { Fate } from "../world/write-fates.ts";
 
 /** `outside` runs and has every version, but neither leads nor follows. `flagged` is down with half a store. */
 export type NodeState = "up" | "paused" | "down" | "flagged" | "copying" | "behind" | "outside";
-
-/**
- * What became of a write. Its client got an ok for `stored`, `deleted` and `lost`, and none for
- * `stored-anyway`, `deleted-anyway`, `absent` and `unchanged`. An `open` write has no effect so far, and
- * its client still waits. With `unknown`, nothing can be read, or nothing is decided.
- */
-export type Fate =
-  | "stored"
-  | "deleted"
-  | "lost"
-  | "stored-anyway"
-  | "deleted-anyway"
-  | "absent"
-  | "unchanged"
-  | "open"
-  | "unknown";
 
 /** The value of each kind of fact. The comments name its subject. */
 export type FactValues = {

@@ -2,18 +2,8 @@
  * Decides what became of the writes to one key of the store, or to one object, from what their clients
  * were told and what the store holds now.
  */
-import type { Fate } from "./facts.ts";
 
-export type KeyWrite = {
-  /** The value or the ETag. It is null for a delete, and undefined until the gateway has an ETag. */
-  content: string | null | undefined;
-  /** A version that is not after the write's own, or null if its client got no ok. */
-  version: number | null;
-  /** Whether its client still waits for an answer. */
-  readonly isOpen: boolean;
-  /** Whether the key's lease may have ended. */
-  readonly mayExpire?: boolean;
-};
+import type { Fate, KeyWrite } from "../world/write-fates.ts";
 
 export type HeldKey = { readonly content: string; readonly version: number };
 

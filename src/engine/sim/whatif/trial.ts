@@ -5,8 +5,8 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { CLIENT_POLL_MS, RehearsalClient } from "../rehearse/client.ts";
-import { type DataLoss, lossText, type Outage, secondsText } from "../rehearse/verdict.ts";
+import { CLIENT_POLL_MS, type DataLoss, RehearsalClient } from "../rehearse/client.ts";
+import { lossText, type Outage, secondsText } from "../rehearse/verdict.ts";
 import type { RunningSim } from "../scenario/area.ts";
 import { noteLine, printCalls, splitAtSeparators, type VerbCall } from "../scenario/grammar.ts";
 import { VerbArgs } from "../scenario/words.ts";

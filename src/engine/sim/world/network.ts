@@ -229,3 +229,12 @@ export class Network {
 export function drawDelayMs({ delayMs: [min, max] }: LinkFaults, rng: Prng): number {
   return min === max ? min : min + nextBelow(rng, max - min + 1);
 }
+
+/** Returns both directions of each link that has one of `ends` at an end. */
+export const linksTouching = (
+  ends: readonly NodeId[],
+  all: readonly NodeId[],
+): { from: NodeId; to: NodeId }[] =>
+  all
+    .flatMap((from) => all.map((to) => ({ from, to })))
+    .filter(({ from, to }) => from !== to && (ends.includes(from) || ends.includes(to)));
