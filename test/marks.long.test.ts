@@ -6,6 +6,9 @@
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { areas } from "../src/engine/debugger/areas.ts";
+import { parseScenario } from "../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../src/engine/debugger/scenario/script.ts";
 import { EMPTY_ROOT } from "../src/engine/log/format/merkle.ts";
 import { NO_UNSERVED, putCursor } from "../src/engine/log/merge/cursor.ts";
 import { initialFetch, stepFetch } from "../src/engine/log/merge/queue/fetch.ts";
@@ -16,10 +19,7 @@ import {
 } from "../src/engine/log/merge/queue/file.ts";
 import { initialQueue, stepQueue } from "../src/engine/log/merge/queue/queue.ts";
 import { mergeRows } from "../src/engine/log/merge/records.ts";
-import { areas } from "../src/engine/sim/areas.ts";
 import { runMergeSeed } from "../src/engine/sim/log/seed.ts";
-import { parseScenario } from "../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../src/engine/sim/scenario/script.ts";
 import { applyFlush, setFile } from "../src/engine/sim/world/disk.ts";
 import { CoreBench, newDisk } from "./log/merge/core-bench.ts";
 import { A, configOf, hashesOf, P } from "./log/merge/fixture.ts";

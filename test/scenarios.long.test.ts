@@ -5,9 +5,9 @@
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { agrees } from "../src/engine/sim/scenario/compare.ts";
-import { parseScenario, printScenario } from "../src/engine/sim/scenario/grammar.ts";
-import { checkScript, titleOf } from "../src/engine/sim/scenario/script.ts";
+import { parseScenario, printScenario } from "../src/engine/debugger/grammar/grammar.ts";
+import { agrees } from "../src/engine/debugger/scenario/compare.ts";
+import { checkScript, titleOf } from "../src/engine/debugger/scenario/script.ts";
 import { areas } from "../src/repl/areas.ts";
 import { runPipedScript } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";

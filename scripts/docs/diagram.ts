@@ -3,9 +3,9 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls, parseScenario } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { ROOT, scenariosIn } from "./pages.ts";
 
 export const DIAGRAM_PATH = "docs/lost-write.svg";

@@ -1,5 +1,5 @@
 /** Plays a REPL example of the manual. One that begins with `# cairn repl NAME` runs on that fixture. */
-import { checkScript, type ScriptResult } from "../../src/engine/sim/scenario/script.ts";
+import { checkScript, type ScriptResult } from "../../src/engine/debugger/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { builtInFixtures } from "../../src/repl/fixtures.ts";
 

@@ -7,11 +7,11 @@ import broken from "../../fixtures/clusters/broken.capture" with { type: "file" 
 import type { ClusterImage } from "../engine/assembly/image.ts";
 import { EngineError } from "../engine/base/errors.ts";
 import { readCapture } from "../engine/capture/read.ts";
+import { areas as simulated } from "../engine/debugger/areas.ts";
+import { printCalls } from "../engine/debugger/grammar/grammar.ts";
+import { realArea } from "../engine/debugger/real/area.ts";
+import type { Area } from "../engine/debugger/verbs/area.ts";
 import { readImage } from "../engine/node/directory/image.ts";
-import { areas as simulated } from "../engine/sim/areas.ts";
-import { realArea } from "../engine/sim/real/area.ts";
-import type { Area } from "../engine/sim/scenario/area.ts";
-import { printCalls } from "../engine/sim/scenario/grammar.ts";
 import { builtInFixtures } from "./fixtures.ts";
 
 /** A pseudo-path for the built-in capture that the tour `repair` opens. */

@@ -5,7 +5,7 @@
  */
 import { closeSync, constants, openSync, readSync, writeSync } from "node:fs";
 import { concatBytes } from "../engine/base/bytes.ts";
-import type { CommandMonitor } from "../engine/sim/scenario/script.ts";
+import type { CommandMonitor } from "../engine/debugger/scenario/script.ts";
 import { setTerminalModes, suspend } from "./keyboard.ts";
 
 /** The interval for polling the terminal. Shorter commands never touch it. */

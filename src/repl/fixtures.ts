@@ -17,9 +17,9 @@ import { EngineError } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
 import { isObject } from "../engine/base/shape.ts";
 import { tomlErrorLine, tomlKeyIn } from "../engine/config/toml-section.ts";
+import { printCalls, type VerbCall } from "../engine/debugger/grammar/grammar.ts";
+import { type Area, type Fixture, verbKeysOf } from "../engine/debugger/verbs/area.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/os/read-whole.ts";
-import { type Area, type Fixture, verbKeysOf } from "../engine/sim/scenario/area.ts";
-import { printCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
 
 type Table = Readonly<Record<string, unknown>>;
 

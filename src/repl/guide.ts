@@ -3,7 +3,7 @@
  * line goes to the simulated session. An explanation is true only of the tour's own world, so the
  * user's changes are taken back before the tour goes on.
  */
-import { parseCalls, printCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
+import { parseCalls, printCalls, type VerbCall } from "../engine/debugger/grammar/grammar.ts";
 import type { OutputLine, PromptBackend } from "./repl.ts";
 import type { ReplSession } from "./session.ts";
 import { allTours, type Tour } from "./tours.ts";

@@ -14,10 +14,10 @@ import {
 import { utf8 } from "../engine/base/bytes.ts";
 import { EngineError } from "../engine/base/errors.ts";
 import { decodeText } from "../engine/base/text.ts";
+import { printCalls } from "../engine/debugger/grammar/grammar.ts";
+import type { ScenarioHost } from "../engine/debugger/scenario/script.ts";
 import { pageBundle } from "../engine/node/page/bundle.ts";
 import { SCENARIO_LIMIT, tooLarge } from "../engine/os/read-whole.ts";
-import { printCalls } from "../engine/sim/scenario/grammar.ts";
-import type { ScenarioHost } from "../engine/sim/scenario/script.ts";
 import { CommandWatch, type ControlOptions } from "./control.ts";
 
 /** Recognises a scenario by lines that no TOML file has. */

@@ -4,11 +4,11 @@
  */
 import { EngineError, errorTable } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
-import { areas } from "../engine/sim/areas.ts";
-import { COMMANDS } from "../engine/sim/scenario/command-table.ts";
-import { answerLine } from "../engine/sim/scenario/grammar.ts";
-import { wrapList } from "../engine/sim/scenario/help.ts";
-import { Scenario } from "../engine/sim/scenario/script.ts";
+import { areas } from "../engine/debugger/areas.ts";
+import { COMMANDS } from "../engine/debugger/grammar/command-table.ts";
+import { answerLine } from "../engine/debugger/grammar/grammar.ts";
+import { wrapList } from "../engine/debugger/scenario/help.ts";
+import { Scenario } from "../engine/debugger/scenario/script.ts";
 import { errorLine } from "../engine/sim/world/error-line.ts";
 import type { TypedLine } from "./pipe.ts";
 import { shellSyntaxIn } from "./shell-syntax.ts";

@@ -2,8 +2,9 @@
  * The way into the REPL on a terminal: the list of built-in fixtures, which the user opens by
  * number.
  */
-import type { Fixture } from "../engine/sim/scenario/area.ts";
-import { parseCalls, printCalls } from "../engine/sim/scenario/grammar.ts";
+
+import { parseCalls, printCalls } from "../engine/debugger/grammar/grammar.ts";
+import type { Fixture } from "../engine/debugger/verbs/area.ts";
 import type { ReplSession } from "./session.ts";
 
 export function menuLines(fixtures: readonly Fixture[]): string[] {

@@ -5,14 +5,15 @@
  * one with an open quote, ends the run with PARSE after all earlier lines have been answered.
  * Nothing after `exit` is read.
  */
-import { SCENARIO_LIMIT, tooLarge } from "../engine/os/read-whole.ts";
+
 import {
   printStanza,
   type Stanza,
   StanzaReader,
   type VerbCall,
   withoutCorrections,
-} from "../engine/sim/scenario/grammar.ts";
+} from "../engine/debugger/grammar/grammar.ts";
+import { SCENARIO_LIMIT, tooLarge } from "../engine/os/read-whole.ts";
 import { beforeExit, type ReplSession } from "./session.ts";
 
 /** An input line as it was typed, and its parsed commands up to any `exit`. */

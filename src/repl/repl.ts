@@ -16,7 +16,7 @@ import {
   parseCalls,
   type VerbCall,
   withoutComment,
-} from "../engine/sim/scenario/grammar.ts";
+} from "../engine/debugger/grammar/grammar.ts";
 import { errorLine } from "../engine/sim/world/error-line.ts";
 import { appendHistory, HISTORY_COUNT_MAX, historyFile, openHistory } from "./history.ts";
 import { HistorySearch } from "./history-search.ts";

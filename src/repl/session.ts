@@ -3,9 +3,9 @@
  * words. A simulated world implements it. The interactive loop and the pipe depend on nothing else.
  */
 import { EngineError } from "../engine/base/errors.ts";
-import type { Area } from "../engine/sim/scenario/area.ts";
-import { parseCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
-import { Scenario, type ScenarioHost } from "../engine/sim/scenario/script.ts";
+import { parseCalls, type VerbCall } from "../engine/debugger/grammar/grammar.ts";
+import { Scenario, type ScenarioHost } from "../engine/debugger/scenario/script.ts";
+import type { Area } from "../engine/debugger/verbs/area.ts";
 import type { VerbFailure } from "../engine/sim/world/trace.ts";
 
 export type ReplSession = {

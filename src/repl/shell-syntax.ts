@@ -2,7 +2,7 @@
  * Finds what a shell would act on in a line of the live prompt, which has no shell. Taken as text,
  * `<FILE` would become a key's value, and `~/saved` a directory named `~`.
  */
-import { withoutComment } from "../engine/sim/scenario/grammar.ts";
+import { withoutComment } from "../engine/debugger/grammar/grammar.ts";
 
 /** The escapes and quotes of the REPL's grammar. */
 const QUOTED = /\\[ "'#;=\\]|'[^']*'|"(?:\\.|[^"\\])*"/g;

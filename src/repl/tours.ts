@@ -20,7 +20,7 @@ import volumeResend from "../../fixtures/tours/volume-resend.txt";
 import whatif from "../../fixtures/tours/whatif.txt";
 import { EngineError } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
-import { parseScenario, type VerbCall } from "../engine/sim/scenario/grammar.ts";
+import { parseScenario, type VerbCall } from "../engine/debugger/grammar/grammar.ts";
 
 export type TourStep = {
   readonly explanation: readonly string[];

@@ -16,9 +16,9 @@ import { CAPTURE_FORMAT, CAPTURE_MAGIC } from "../../src/engine/capture/format.t
 import { Mask } from "../../src/engine/capture/mask.ts";
 import { maskedRow } from "../../src/engine/capture/mask-store.ts";
 import { readCapture } from "../../src/engine/capture/read.ts";
+import { realSimOf, WRITTEN_BYTES_MAX } from "../../src/engine/debugger/real/simulation.ts";
+import { realStatus } from "../../src/engine/debugger/real/status.ts";
 import { headRow, rowKeys } from "../../src/engine/kv/schema.ts";
-import { realSimOf, WRITTEN_BYTES_MAX } from "../../src/engine/sim/real/simulation.ts";
-import { realStatus } from "../../src/engine/sim/real/status.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { batchHash } from "../../src/engine/store/versions.ts";

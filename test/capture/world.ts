@@ -1,6 +1,6 @@
 /** What the world of a capture of the marked cluster must do. In that cluster, c was stopped and has missed writes. */
 import { expect } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
 import { areas, realWorldLine } from "../../src/repl/areas.ts";
 import { simulatedSession } from "../../src/repl/session.ts";
 

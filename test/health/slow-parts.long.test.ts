@@ -4,14 +4,14 @@ import { statusLines } from "../../src/cmd/status/screen.ts";
 import type { NodeStatus, Timings } from "../../src/engine/admin/answers.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { RecentLatency } from "../../src/engine/base/recent-times.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import type { NodeSim } from "../../src/engine/debugger/node/area.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { slowParts } from "../../src/engine/health/slow-parts.ts";
 import { metricsText } from "../../src/engine/http/metrics.ts";
 import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
-import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { simulatedMetrics } from "../../src/engine/sim/operations/reports.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 
 const QUIET: Timings = { flushMs: {}, openFlushMs: {}, roundTripMs: {}, timerDelayMs: 0 };

@@ -1,6 +1,6 @@
 /** The checkers catch each deliberate bug at its recorded seed, or at another if the traces have changed. */
 import { expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
 import type { Mutant } from "./mutant.ts";
 import { recordedSeeds } from "./recorded.ts";
 import { findCatch, switchedAreas } from "./seeds.ts";

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import type { Area } from "../../src/engine/sim/scenario/area.ts";
+import type { Area } from "../../src/engine/debugger/verbs/area.ts";
 import { mutants } from "./all.ts";
 import { testPathOf } from "./files.ts";
 import { applyChanges, type Mutant } from "./mutant.ts";

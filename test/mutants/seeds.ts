@@ -1,6 +1,6 @@
 /** Runs seeds against deliberate bugs. `fixtures/mutants.txt` records one that catches each. */
 import { join } from "node:path";
-import type { Area } from "../../src/engine/sim/scenario/area.ts";
+import type { Area } from "../../src/engine/debugger/verbs/area.ts";
 import { ROOT } from "./files.ts";
 import type { Mutant } from "./mutant.ts";
 import type { Catch } from "./recorded.ts";
@@ -16,7 +16,7 @@ const SEEDS_MAX = 3_000;
 type SeededBug = Pick<Mutant, "name" | "area">;
 
 export const switchedAreas = async (names?: readonly string[]): Promise<readonly Area[]> =>
-  (await importSwitched<{ areas: readonly Area[] }>("src/engine/sim/areas.ts", names)).areas;
+  (await importSwitched<{ areas: readonly Area[] }>("src/engine/debugger/areas.ts", names)).areas;
 
 /**
  * Finds a seed that catches the bug. It tries the recorded seed first, and then each from 1, because a

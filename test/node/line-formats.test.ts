@@ -1,13 +1,13 @@
 /** Lines that one module prints and another reads: each parser accepts what its printer writes. */
 import { expect, test } from "bun:test";
 import { hintLine, isHintLine, withoutSubject, withSubject } from "../../src/engine/base/errors.ts";
+import { breakLine, isBreakLine } from "../../src/engine/debugger/grammar/grammar.ts";
 import {
   copyFailureText,
   gateShutText,
   latchedText,
   parseFailureDetail,
 } from "../../src/engine/log/merge/failure-text.ts";
-import { breakLine, isBreakLine } from "../../src/engine/sim/scenario/grammar.ts";
 
 test("hints and breakpoints are told from other lines", () => {
   const lines = [hintLine("retry"), breakLine("a crashed"), "error[PARSE]: break: hint: x"];

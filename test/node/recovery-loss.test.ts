@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { findRecoveryLoss } from "../../src/engine/assembly/recovery-loss.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/debugger/volume/area.ts";
 import { lossLines, lossRefusal } from "../../src/engine/operations/recover-loss.ts";
 import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { overlaid, storedView } from "../../src/engine/paxos/services/view.ts";
 import { chunkRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
-import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { Master } from "../s3/master.ts";

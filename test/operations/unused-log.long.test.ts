@@ -1,13 +1,13 @@
 /** An unused log runs no merge loop, and gets one as soon as there is work. */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import type { NodeSim } from "../../src/engine/debugger/node/area.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import type { LogStatus, MergeStatus } from "../../src/engine/log/api/status.ts";
 import { LogUseWatch } from "../../src/engine/operations/log/use-watch.ts";
-import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { areas } from "../../src/repl/areas.ts";
 

@@ -2,16 +2,16 @@
 
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import type { NodeSim } from "../../src/engine/debugger/node/area.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { quorumFix } from "../../src/engine/health/quorums.ts";
 import { handleLogRead } from "../../src/engine/log/api/reads.ts";
 import { LogCatchUp, logSizesIn } from "../../src/engine/operations/log/catch-up.ts";
-import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { adminNodeOf } from "../../src/engine/sim/operations/admin-transport.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { checkHealthy } from "../../src/engine/sim/operations/checkers.ts";
 import { liveChunks } from "../../src/engine/sim/s3/checkers.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { areas } from "../../src/repl/areas.ts";
 

@@ -5,8 +5,8 @@ import { checkExample } from "../../scripts/docs/example.ts";
 import { commandsIn, readPages, scenariosIn, wordsOf } from "../../scripts/docs/pages.ts";
 import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
-import { agrees } from "../../src/engine/sim/scenario/compare.ts";
-import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseScenario } from "../../src/engine/debugger/grammar/grammar.ts";
+import { agrees } from "../../src/engine/debugger/scenario/compare.ts";
 
 /**
  * Simulated traces may change between releases. These scenarios wait for one outcome of a race, and

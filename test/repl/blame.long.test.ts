@@ -8,7 +8,7 @@ import {
   keyProbe,
   objectProbe,
   rowProbe,
-} from "../../src/engine/sim/inspect/last-change.ts";
+} from "../../src/engine/debugger/inspect/last-change.ts";
 import type { AnyWorld } from "../../src/engine/sim/world/any-world.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { drawLine } from "../sim/travel-run.ts";

@@ -1,7 +1,7 @@
 /** Breakpoints are listed and deleted one by one, and a misspelt name is refused. */
 import { expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { markNames } from "../../src/engine/sim/scenario/mark-names.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { markNames } from "../../src/engine/debugger/topics/mark-names.ts";
 import { marksInSources } from "../sim/marks-in-sources.ts";
 import { InMemory } from "./in-memory.ts";
 

@@ -3,10 +3,10 @@ import { describe, expect, test } from "bun:test";
 import { commonOptions } from "../../src/cmd/cli/spec.ts";
 import { registry } from "../../src/cmd/registry.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { COMMANDS } from "../../src/engine/sim/scenario/command-table.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { COMMANDS } from "../../src/engine/debugger/grammar/command-table.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { InMemory } from "./in-memory.ts";
 

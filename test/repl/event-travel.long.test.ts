@@ -1,9 +1,9 @@
 /** In random sessions of every kind of world: `goto event`, `back` and `forward` agree, and `show` agrees with them. */
 import { expect, test } from "bun:test";
 import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { DB_NAMES, diffDisks } from "../../src/engine/sim/world/disk.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { drawLine, GENERAL, KINDS, type Kind } from "../sim/travel-run.ts";

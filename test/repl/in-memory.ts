@@ -1,8 +1,8 @@
 /** A session with files in memory, whose commands a test can interrupt. */
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { type CommandMonitor, Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { type CommandMonitor, Scenario } from "../../src/engine/debugger/scenario/script.ts";
 
 export class InMemory {
   readonly files = new Map<string, string>();

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseScenario } from "../../src/engine/debugger/grammar/grammar.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { openScreen } from "./screen.ts";

@@ -1,7 +1,7 @@
 /** Every verb takes nodes and sizes in the same ways, and a refused line ends with one that works. */
 import { expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { runScript, Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { runScript, Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { onlyComputes } from "../only-computes.ts";
 

@@ -7,8 +7,8 @@ import { cpSync, readFileSync, rmSync, truncateSync, utimesSync, writeFileSync }
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadSettings } from "../../src/engine/config/config.ts";
+import { checkScript } from "../../src/engine/debugger/scenario/script.ts";
 import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
-import { checkScript } from "../../src/engine/sim/scenario/script.ts";
 import { treeIterate } from "../../src/engine/store/tree.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { unpackCluster } from "../cluster/stored.ts";

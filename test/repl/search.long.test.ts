@@ -1,7 +1,7 @@
 /** What `search` prints can be pasted, has no spare line, and finds planted bugs. */
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
-import { areas } from "../../src/engine/sim/areas.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { importSwitched, switchOn } from "../mutants/switched.ts";
 import { onlyComputes } from "../only-computes.ts";

@@ -1,7 +1,7 @@
 /** `state` and `cost` agree with what the same world shows by other means. */
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
-import { areas } from "../../src/engine/sim/areas.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { InMemory } from "./in-memory.ts";

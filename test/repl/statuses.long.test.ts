@@ -1,7 +1,7 @@
 /** A verb has the status of its real command however it words its failure, and `--bail` goes by that. */
 import { expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { LiveSession } from "../../src/repl/live.ts";
 

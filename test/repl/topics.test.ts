@@ -2,13 +2,13 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { verbKeysOf } from "../../src/engine/sim/scenario/area.ts";
-import { MARKS } from "../../src/engine/sim/scenario/topics/marks.ts";
-import { MESSAGES } from "../../src/engine/sim/scenario/topics/messages.ts";
-import { SETTINGS } from "../../src/engine/sim/scenario/topics/settings.ts";
-import { TERMS } from "../../src/engine/sim/scenario/topics/terms.ts";
-import { messageKinds } from "../../src/engine/sim/scenario/words.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { messageKinds } from "../../src/engine/debugger/grammar/words.ts";
+import { MARKS } from "../../src/engine/debugger/topics/marks.ts";
+import { MESSAGES } from "../../src/engine/debugger/topics/messages.ts";
+import { SETTINGS } from "../../src/engine/debugger/topics/settings.ts";
+import { TERMS } from "../../src/engine/debugger/topics/terms.ts";
+import { verbKeysOf } from "../../src/engine/debugger/verbs/area.ts";
 import { InMemory } from "./in-memory.ts";
 
 const session = new InMemory();

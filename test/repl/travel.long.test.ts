@@ -1,8 +1,8 @@
 /** Time travel, numbered messages, `why`, `diagram` and interrupted commands, in every kind of world. */
 import { describe, expect, spyOn, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { svgOf } from "../../src/engine/sim/scenario/diagram/svg.ts";
-import { checkScript } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { svgOf } from "../../src/engine/debugger/diagram/svg.ts";
+import { checkScript } from "../../src/engine/debugger/scenario/script.ts";
 import { CausalLog } from "../../src/engine/sim/world/causes.ts";
 import { Checkpoint } from "../../src/engine/sim/world/checkpoint.ts";
 import { World } from "../../src/engine/sim/world/world.ts";

@@ -7,10 +7,10 @@ import { appendFileSync, mkdirSync, readdirSync, readFileSync, statSync } from "
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import type { RealSim } from "../../src/engine/debugger/real/simulation.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import type { RealSim } from "../../src/engine/sim/real/simulation.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { areas, realWorldLine } from "../../src/repl/areas.ts";
 import { killProcesses } from "../cluster/cluster.ts";

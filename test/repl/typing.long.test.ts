@@ -1,8 +1,8 @@
 /** What people type and save: the REPL accepts it, and help explains every word that Tab offers. */
 import { describe, expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
-import { checkScript, Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls, parseScenario } from "../../src/engine/debugger/grammar/grammar.ts";
+import { checkScript, Scenario } from "../../src/engine/debugger/scenario/script.ts";
 
 /** The output of the last line. */
 function last(...lines: string[]): string[] {

@@ -3,17 +3,17 @@
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
-import type { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
-import type { RunningSim } from "../../src/engine/sim/scenario/area.ts";
-import type { VolumeSim } from "../../src/engine/sim/volume/scripted.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import type { RunningSim } from "../../src/engine/debugger/verbs/area.ts";
 import {
   type Explanation,
   explainOwnWork,
   explainRequest,
   explanationLine,
-} from "../../src/engine/sim/waiting/explain.ts";
-import type { Whereabouts } from "../../src/engine/sim/waiting/whereabouts.ts";
+} from "../../src/engine/debugger/waiting/explain.ts";
+import type { Whereabouts } from "../../src/engine/debugger/waiting/whereabouts.ts";
+import type { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
+import type { VolumeSim } from "../../src/engine/sim/volume/scripted.ts";
 import { listVolumeWaits } from "../../src/engine/volume/waits.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { onlyComputes } from "../only-computes.ts";

@@ -4,8 +4,8 @@
  */
 import { expect, test } from "bun:test";
 import { nextBelow, type Prng, pickRandom, prng } from "../../src/engine/base/prng.ts";
-import type { Change } from "../../src/engine/sim/whatif/facts.ts";
-import type { WhatIfReport, WhatIfRow } from "../../src/engine/sim/whatif/report.ts";
+import type { Change } from "../../src/engine/debugger/subjects/facts.ts";
+import type { WhatIfReport, WhatIfRow } from "../../src/engine/debugger/whatif/report.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { InMemory } from "./in-memory.ts";
 import {

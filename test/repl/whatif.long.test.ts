@@ -1,12 +1,12 @@
 /** The rows of `whatif` are what the same verbs give by hand, find planted bugs, and leave the world alone. */
 import { describe, expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls, printCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { runScript } from "../../src/engine/sim/scenario/script.ts";
-import { DESIGNS } from "../../src/engine/sim/steps/designs.ts";
-import type { WhatIfReport } from "../../src/engine/sim/whatif/report.ts";
-import { tableLines } from "../../src/engine/sim/whatif/table.ts";
-import { pausesText } from "../../src/engine/sim/whatif/trial.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls, printCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { runScript } from "../../src/engine/debugger/scenario/script.ts";
+import { DESIGNS } from "../../src/engine/debugger/steps/designs.ts";
+import { pausesText } from "../../src/engine/debugger/verbs/trial.ts";
+import type { WhatIfReport } from "../../src/engine/debugger/whatif/report.ts";
+import { tableLines } from "../../src/engine/debugger/whatif/table.ts";
 import { areas as replAreas } from "../../src/repl/areas.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { withFixtureMenu } from "../../src/repl/menu.ts";

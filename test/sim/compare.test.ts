@@ -1,7 +1,7 @@
 /** Which changes of a scenario's output are wording, and which are behaviour. */
 import { expect, test } from "bun:test";
-import { agrees, type Comparison } from "../../src/engine/sim/scenario/compare.ts";
-import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseScenario } from "../../src/engine/debugger/grammar/grammar.ts";
+import { agrees, type Comparison } from "../../src/engine/debugger/scenario/compare.ts";
 
 const COMPARISONS: readonly Comparison[] = ["text", "answers"];
 

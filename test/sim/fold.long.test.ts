@@ -1,8 +1,8 @@
 /** Verbs fold what repeats, and a bare `run` says why it stopped. */
 import { expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 
 function after(before: string, line: string): string[] {
   const scenario = new Scenario(areas);

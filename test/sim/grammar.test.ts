@@ -9,7 +9,7 @@ import {
   type Stanza,
   StanzaReader,
   type VerbCall,
-} from "../../src/engine/sim/scenario/grammar.ts";
+} from "../../src/engine/debugger/grammar/grammar.ts";
 
 const value = fc.oneof(
   fc.constantFrom(

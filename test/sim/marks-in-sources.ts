@@ -1,7 +1,7 @@
 /** Finds the names of marks in the sources of the simulated protocols. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { messageKinds } from "../../src/engine/sim/scenario/words.ts";
+import { messageKinds } from "../../src/engine/debugger/grammar/words.ts";
 
 const ENGINE = join(import.meta.dir, "..", "..", "src", "engine");
 const FOLDERS =

@@ -1,10 +1,10 @@
 /** The merge as an area: what its scenarios cannot show themselves, because it is about verbs, words and worlds. */
 import { describe, expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { logArea, mergeArea } from "../../src/engine/sim/log/area.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { logArea, mergeArea } from "../../src/engine/debugger/log/area.ts";
+import { runScript, Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { runMergeSeed } from "../../src/engine/sim/log/seed.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { runScript, Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { onlyComputes } from "../only-computes.ts";
 

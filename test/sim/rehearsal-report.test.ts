@@ -1,8 +1,8 @@
 /** How the verdicts of a rehearsal's runs become its outcome. */
 import { expect, test } from "bun:test";
-import type { RehearsalRun } from "../../src/engine/sim/rehearse/rehearsal.ts";
-import { reportLines, summarizeRehearsal } from "../../src/engine/sim/rehearse/report.ts";
-import type { RunVerdict } from "../../src/engine/sim/rehearse/verdict.ts";
+import type { RehearsalRun } from "../../src/engine/debugger/rehearse/rehearsal.ts";
+import { reportLines, summarizeRehearsal } from "../../src/engine/debugger/rehearse/report.ts";
+import type { RunVerdict } from "../../src/engine/debugger/subjects/verdict.ts";
 
 const QUIET: RunVerdict = {
   outages: [],

@@ -6,9 +6,9 @@
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { readCapture } from "../../src/engine/capture/read.ts";
-import { realArea } from "../../src/engine/sim/real/area.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { realArea } from "../../src/engine/debugger/real/area.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { onlyComputes } from "../only-computes.ts";
 
 onlyComputes();

@@ -1,7 +1,7 @@
 /** `rehearse` on simulated whole nodes: what it finds, and that it leaves its session alone. */
 import { expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { onlyComputes } from "../only-computes.ts";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { filesOfTier } from "../../scripts/tests/tiers.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
 import { mutants } from "../mutants/all.ts";
 import { recordedSeeds } from "../mutants/recorded.ts";
 import { SAMPLES, sampleOf } from "./samples.ts";

@@ -1,13 +1,13 @@
 /** Scenarios on a toy area: every verb of the world, errors as answers, undo, and what a check reports. */
 import { describe, expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
 import {
   checkScript,
   runScript,
   runToBreak,
   Scenario,
   titleOf,
-} from "../../src/engine/sim/scenario/script.ts";
+} from "../../src/engine/debugger/scenario/script.ts";
 import { toyArea } from "./toy-area.ts";
 
 const areas = [toyArea];

@@ -1,6 +1,6 @@
 /** A sample of an area's seeds: no invariant breaks, and a seed is the same run every time. */
 import { expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
 import { SAMPLES, type SeedGroup, sampleOf } from "./samples.ts";
 
 /** These run again after the sample, when the runtime has compiled the code. */

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseSeeds, runSeeds, seedBoundOptions } from "../../src/engine/sim/seeds/seeds.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseSeeds, runSeeds, seedBoundOptions } from "../../src/engine/debugger/seeds/seeds.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { onlyComputes } from "../only-computes.ts";
 

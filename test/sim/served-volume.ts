@@ -2,8 +2,8 @@
 import { expect } from "bun:test";
 import { crc32 } from "node:zlib";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/debugger/volume/area.ts";
 import { Future, type Task, until } from "../../src/engine/host/task.ts";
-import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import type { VolumeCluster } from "../../src/engine/sim/volume/cluster.ts";
 import { type IoRequest, sectorsOf } from "../../src/engine/sim/volume/connection.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";

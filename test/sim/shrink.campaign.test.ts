@@ -1,14 +1,14 @@
 /** A failing seed shrinks to the few actions that matter, the same ones each time, and those alone break the same invariant. */
 import { expect, test } from "bun:test";
-import { mergeArea } from "../../src/engine/sim/log/area.ts";
-import { areaNamed } from "../../src/engine/sim/scenario/area.ts";
+import { mergeArea } from "../../src/engine/debugger/log/area.ts";
 import {
   parseActions,
   printActions,
   runActions,
   shrinkSeed,
-} from "../../src/engine/sim/seeds/shrink.ts";
-import { syncArea } from "../../src/engine/sim/sync/area.ts";
+} from "../../src/engine/debugger/seeds/shrink.ts";
+import { syncArea } from "../../src/engine/debugger/sync/area.ts";
+import { areaNamed } from "../../src/engine/debugger/verbs/area.ts";
 import { ActionRecording } from "../../src/engine/sim/world/tape.ts";
 import { recordedSeeds } from "../mutants/recorded.ts";
 import { findCatch, switchedAreas } from "../mutants/seeds.ts";

@@ -9,7 +9,7 @@ import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { SIGNING_STALL_MS } from "../../src/engine/log/merge/promotion/failover.ts";
 import { mayRead } from "../../src/engine/paxos/core/reads.ts";
 import { kvPutRequest, kvReadRequest } from "../../src/engine/sim/paxos/clients.ts";
-import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
+import { ReceiptProbe } from "../../src/engine/sim/probes/log.ts";
 import { BURSTS } from "../../src/engine/sim/slow/bursts.ts";
 import { SlowCluster } from "../../src/engine/sim/slow/cluster.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";

@@ -2,12 +2,12 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { areas } from "../../src/engine/sim/areas.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls, parseScenario } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
+import { reproduceCommand, runSeedToBreak } from "../../src/engine/debugger/seeds/seeds.ts";
+import { syncArea } from "../../src/engine/debugger/sync/area.ts";
 import { runPaxosSeed } from "../../src/engine/sim/paxos/seed.ts";
-import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
-import { reproduceCommand, runSeedToBreak } from "../../src/engine/sim/seeds/seeds.ts";
-import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { runSyncSeed } from "../../src/engine/sim/sync/seed.ts";
 import { Stepper } from "../../src/engine/sim/world/stepper.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";

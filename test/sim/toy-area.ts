@@ -1,6 +1,6 @@
 /** The chatter protocol as an area: scenarios about the grammar and the world's verbs need no cluster of the product. */
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { type Area, defineArea } from "../../src/engine/sim/scenario/area.ts";
+import { type Area, defineArea } from "../../src/engine/debugger/verbs/area.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { type ChatterWorld, chatterWorld, countOnDisk } from "./chatter.ts";
 import { settle } from "./settle.ts";

@@ -3,9 +3,9 @@
  * random sessions that compare checkpoints with a plain replay, and the cost of `undo`.
  */
 import { nextBelow, type Prng, pickRandom, prng } from "../../src/engine/base/prng.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 
 export type Kind = {
   readonly name: string;

@@ -3,9 +3,9 @@
  * that is refused has done nothing, since neither `undo` nor the next verb would know of it.
  */
 import { expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { onlyComputes } from "../only-computes.ts";
 
 onlyComputes();

@@ -1,9 +1,9 @@
 /** The area `volume`: its verbs, its fixture, and seeds that are the same runs every time. */
 import { describe, expect, test } from "bun:test";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
-import { volumeArea } from "../../src/engine/sim/volume/area.ts";
+import { areas } from "../../src/engine/debugger/areas.ts";
+import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
+import { volumeArea } from "../../src/engine/debugger/volume/area.ts";
 import { runVolumeSeed } from "../../src/engine/sim/volume/seed.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { switchedAreas } from "../mutants/seeds.ts";

@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/debugger/volume/area.ts";
 import { type DataDisk, nodeDirDisk } from "../../src/engine/host/disks.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
-import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";

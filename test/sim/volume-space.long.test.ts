@@ -1,7 +1,7 @@
 /** The space of snapshots and clones: full disks, tables that are left over, and flattening. */
 import { expect, setDefaultTimeout, test } from "bun:test";
+import { SCENARIO_LIMITS } from "../../src/engine/debugger/volume/area.ts";
 import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
-import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import {
   cloneSnapshot,

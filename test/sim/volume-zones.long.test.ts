@@ -1,8 +1,8 @@
 /** Mirrors in a simulated cluster with zones: where they go, how they move, and when a write is answered. */
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/debugger/volume/area.ts";
 import { assignZonesRequest } from "../../src/engine/sim/seeds/zones.ts";
-import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { VolumeLimits } from "../../src/engine/volume/host.ts";

@@ -5,7 +5,7 @@ import type { Snapshot } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
-import { joinHashes, runSeeds } from "../../src/engine/sim/seeds/seeds.ts";
+import { joinHashes, runSeeds } from "../../src/engine/debugger/seeds/seeds.ts";
 import {
   applyFlush,
   diffDisks,

@@ -1,7 +1,7 @@
 /** A mirror that is slow but keeps acking. Sizes and rates are a small part of the real ones. */
 import { expect, test } from "bun:test";
+import { placeInZones } from "../../src/engine/debugger/grammar/zones.ts";
 import { WHOLE_NODE_WIRE } from "../../src/engine/sim/node/cluster.ts";
-import { placeInZones } from "../../src/engine/sim/scenario/zones.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";

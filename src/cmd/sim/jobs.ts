@@ -4,14 +4,14 @@
  */
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
-import { helperEnvironment, selfCommand } from "../../engine/os/self.ts";
-import type { SeedBounds } from "../../engine/sim/seeds/seed-options.ts";
 import {
   joinHashes,
   type SeedRange,
   type SeedsReport,
   seedBoundOptions,
-} from "../../engine/sim/seeds/seeds.ts";
+} from "../../engine/debugger/seeds/seeds.ts";
+import { helperEnvironment, selfCommand } from "../../engine/os/self.ts";
+import type { SeedBounds } from "../../engine/sim/seeds/seed-options.ts";
 
 /** Up to this many seeds run in the current process. */
 const SEEDS_ALONE_MAX = 50;

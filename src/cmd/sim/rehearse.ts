@@ -75,10 +75,10 @@ export const rehearse = command({
     const { readFixture } = await import("../../repl/fixtures.ts");
     const { replHost } = await import("../../repl/host.ts");
     const { CommandWatch } = await import("../../repl/control.ts");
-    const { realArea } = await import("../../engine/sim/real/area.ts");
-    const { reportLines } = await import("../../engine/sim/rehearse/report.ts");
-    const { parseCalls } = await import("../../engine/sim/scenario/grammar.ts");
-    const { Scenario } = await import("../../engine/sim/scenario/script.ts");
+    const { realArea } = await import("../../engine/debugger/real/area.ts");
+    const { reportLines } = await import("../../engine/debugger/rehearse/report.ts");
+    const { parseCalls } = await import("../../engine/debugger/grammar/grammar.ts");
+    const { Scenario } = await import("../../engine/debugger/scenario/script.ts");
     const { fixture, from, runs, faults } = ctx.options;
     if (fixture !== undefined && from.length > 0)
       throw new EngineError("USAGE", "--fixture and --from both name a cluster; give one of them");

@@ -3,7 +3,7 @@
  * scenario read from a pipe.
  */
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
-import type { Area } from "../../engine/sim/scenario/area.ts";
+import type { Area } from "../../engine/debugger/verbs/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 
 export const repl = createReplCommand(async () => (await import("../../repl/areas.ts")).areas);
@@ -72,7 +72,7 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
       });
       if (isOnTerminal()) {
         const { menuLines, withFixtureMenu } = await import("../../repl/menu.ts");
-        const { suggestionLines } = await import("../../engine/sim/scenario/help.ts");
+        const { suggestionLines } = await import("../../engine/debugger/scenario/help.ts");
         const fixtures = builtInFixtures(areas);
         await lineLoop(withFixtureMenu(session, fixtures), [
           "`help` lists the verbs, Tab completes, `exit` or Ctrl-D quits.",
@@ -83,8 +83,8 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
         return;
       }
       const { runPipedScript } = await import("../../repl/pipe.ts");
-      const { failureLine } = await import("../../engine/sim/scenario/stage.ts");
-      const { answerLine } = await import("../../engine/sim/scenario/grammar.ts");
+      const { failureLine } = await import("../../engine/debugger/stage/stage.ts");
+      const { answerLine } = await import("../../engine/debugger/grammar/grammar.ts");
       for await (const { lines, answer, text, expected } of runPipedScript(
         process.stdin,
         session,

@@ -3,9 +3,9 @@
  * of a subsystem and checks every invariant.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { type Area, areaNamed } from "../../engine/debugger/verbs/area.ts";
 import { readText, SCENARIO_LIMIT } from "../../engine/os/read-whole.ts";
 import { writeNamedFile } from "../../engine/os/write-file.ts";
-import { type Area, areaNamed } from "../../engine/sim/scenario/area.ts";
 import type { SeedBounds } from "../../engine/sim/seeds/seed-options.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { nullIfAborted } from "../cli/until-aborted.ts";
@@ -201,7 +201,7 @@ async function playToBreak(
   ctx: Answering,
   { areas, file, what }: { areas: readonly Area[]; file: string; what: string },
 ): Promise<void> {
-  const { runToBreak } = await import("../../engine/sim/scenario/script.ts");
+  const { runToBreak } = await import("../../engine/debugger/scenario/script.ts");
   const transcript = runToBreak(await readScenario(file), areas, what);
   if (transcript === null)
     throw new EngineError(
@@ -222,7 +222,7 @@ type SeedToStop = {
 };
 
 async function seedToStop(ctx: Answering, { area, seed, bounds, what }: SeedToStop): Promise<void> {
-  const { runSeedToBreak } = await import("../../engine/sim/seeds/seeds.ts");
+  const { runSeedToBreak } = await import("../../engine/debugger/seeds/seeds.ts");
   const stop = runSeedToBreak(area, seed, what, bounds);
   if (stop === null)
     throw new EngineError(
@@ -240,8 +240,8 @@ async function seedToStop(ctx: Answering, { area, seed, bounds, what }: SeedToSt
 type SeedRun = SeedBounds & { readonly area: Area; readonly seed: number };
 
 async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<void> {
-  const { printActions, shrinkSeed } = await import("../../engine/sim/seeds/shrink.ts");
-  const { reproduceCommand } = await import("../../engine/sim/seeds/seeds.ts");
+  const { printActions, shrinkSeed } = await import("../../engine/debugger/seeds/shrink.ts");
+  const { reproduceCommand } = await import("../../engine/debugger/seeds/seeds.ts");
   const between = async (left: number, tries: number): Promise<void> => {
     ctx.logLine(`${left} actions, ${tries} tries`);
     await turn();
@@ -265,7 +265,7 @@ async function playActions(
   ctx: Answering,
   { area, deeds, ...wanted }: SeedRun & { readonly deeds: string },
 ): Promise<void> {
-  const { replayToViolation, parseActions } = await import("../../engine/sim/seeds/shrink.ts");
+  const { replayToViolation, parseActions } = await import("../../engine/debugger/seeds/shrink.ts");
   const { seed } = wanted;
   const stop = replayToViolation(area, wanted, parseActions(deeds));
   if (stop === null) {
@@ -302,7 +302,7 @@ async function runScenario(
   ctx: Answering,
   { areas, file, rewrite, exact }: ScenarioRun,
 ): Promise<boolean> {
-  const { checkScript } = await import("../../engine/sim/scenario/script.ts");
+  const { checkScript } = await import("../../engine/debugger/scenario/script.ts");
   const text = await readScenario(file);
   if (rewrite && !SCENARIO.test(text))
     throw new EngineError(
@@ -331,7 +331,7 @@ async function runRange(
   ctx: Answering,
   { area, seeds, bounds }: { area: Area; seeds: string; bounds: SeedBounds },
 ): Promise<boolean> {
-  const { parseSeeds, runSeeds } = await import("../../engine/sim/seeds/seeds.ts");
+  const { parseSeeds, runSeeds } = await import("../../engine/debugger/seeds/seeds.ts");
   const { runSeedJobs, runsSeedsInProcess, reportSeedDone } = await import("./jobs.ts");
   const startedMs = performance.now();
   const range = parseSeeds(seeds);

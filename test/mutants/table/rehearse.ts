@@ -3,7 +3,7 @@ import type { Mutant } from "../mutant.ts";
 
 const REPORTS = "sim/rehearsal-report";
 const RUNS = "sim/rehearse";
-const REPORT = "sim/rehearse/report";
+const REPORT = "debugger/rehearse/report";
 
 export const rehearseMutants: readonly Mutant[] = [
   {
@@ -29,7 +29,7 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.older-blocks-pass",
     test: [RUNS, "read as older data"],
-    edits: [["sim/rehearse/volume", "if («number === undefined»)", "true"]],
+    edits: [["sim/probes/volume", "if («number === undefined»)", "true"]],
   },
   {
     name: "rehearse.unreadable-chunks-pass",
@@ -44,22 +44,22 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.guess-is-ok",
     test: [REPORTS, "an assumption withholds"],
-    edits: [["sim/rehearse/report", "assumptions.length > 0", "false"]],
+    edits: [["debugger/rehearse/report", "assumptions.length > 0", "false"]],
   },
   {
     name: "rehearse.long-pause-passes",
     test: [REPORTS, "a pause is an outage"],
-    edits: [["sim/rehearse/report", "longestMs > outageMsMax", "false"]],
+    edits: [["debugger/rehearse/report", "longestMs > outageMsMax", "false"]],
   },
   {
     name: "rehearse.one-disk-has-all",
     test: ["sim/rehearse-facts", "a mirror is lost with"],
-    edits: [["sim/real/disks", "key !== undefined && disk.key === key", "false"]],
+    edits: [["debugger/real/disks", "key !== undefined && disk.key === key", "false"]],
   },
   {
     name: "rehearse.disks-are-large",
     test: ["sim/rehearse-facts", "only the room"],
-    edits: [["sim/real/disks", "realBytes < held.space().freeBytes", "false"]],
+    edits: [["debugger/real/disks", "realBytes < held.space().freeBytes", "false"]],
   },
   {
     name: "rehearse.policy-is-assumed",
@@ -69,12 +69,12 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.start-is-assumed",
     test: ["sim/rehearse-facts", "a missing fact counts"],
-    edits: [["sim/real/assumptions", "startRefusal === undefined", "false"]],
+    edits: [["debugger/real/assumptions", "startRefusal === undefined", "false"]],
   },
   {
     name: "rehearse.problem-is-advice",
     test: ["sim/rehearse-facts", "every plan depends"],
-    edits: [["sim/real/assumptions", "!advice.includes(gist)", "false"]],
+    edits: [["debugger/real/assumptions", "!advice.includes(gist)", "false"]],
   },
   {
     name: "rehearse.status-is-dropped",
@@ -84,7 +84,7 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.script-goes-on",
     test: ["repl/statuses", "a simulated script ends"],
-    edits: [["sim/scenario/script", "this.host.bails === true", "false"]],
+    edits: [["debugger/scenario/script", "this.host.bails === true", "false"]],
   },
   {
     name: "rehearse.swap-goes-unnoticed",

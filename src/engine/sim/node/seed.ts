@@ -7,11 +7,11 @@
  */
 
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { LogAutomation } from "../log/automation.ts";
-import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { logFormatForSeed, MergeRun } from "../log/run.ts";
 import { diskSeedPart } from "../operations/disk-part.ts";
+import { failoverPart } from "../operations/failover-seed.ts";
+import { LogAutomation } from "../operations/log-automation.ts";
 import { memberSeedPart } from "../operations/member-part.ts";
 import { SimMembership } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";

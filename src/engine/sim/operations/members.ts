@@ -26,9 +26,9 @@ import { INVITEE_ROLES, idsWithRole, QUORUMS, type Role } from "../../operations
 import { statusesOf } from "../../operations/statuses.ts";
 import { invitedNodes } from "../../paxos/services/cluster.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
-import type { LogAutomation } from "../log/automation.ts";
 import { sha256OfText } from "../paxos/world.ts";
 import { adminNodeOf } from "./admin-transport.ts";
+import type { LogAutomation } from "./log-automation.ts";
 import { memberRoutes } from "./member-routes.ts";
 import type { Operations } from "./operations.ts";
 import { requestAdmission } from "./rejoin.ts";

@@ -11,7 +11,7 @@ import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import { receiptOf } from "../log/adds.ts";
 import { kvPutRequest } from "../paxos/clients.ts";
-import type { PollWrite } from "../rehearse/client.ts";
+import type { PollWrite } from "../probes/client.ts";
 import { outcomeText } from "../s3/replies.ts";
 import { AttachedClient } from "../volume/attached.ts";
 import { type IoRequest, sectorsOf } from "../volume/connection.ts";

@@ -13,7 +13,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { kvReadRequest } from "../paxos/clients.ts";
-import { CLIENT_POLL_MS } from "../rehearse/client.ts";
+import { CLIENT_POLL_MS } from "../probes/client.ts";
 import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { Swarm } from "../seeds/swarm.ts";
