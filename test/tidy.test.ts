@@ -75,13 +75,13 @@ describe("each rule finds a planted mistake", () => {
       ["src/engine/sim/a.ts:4: the simulator imports src/engine/node/driver.ts"],
     ],
     [
-      "a client of real clusters in the simulator",
+      "a client of real clusters in the debugger",
       [
-        main("../engine/sim/a.ts"),
-        file("src/engine/sim/a.ts", 'import "../client/b.ts";\n'),
+        main("../engine/debugger/a.ts"),
+        file("src/engine/debugger/a.ts", 'import "../client/b.ts";\n'),
         file("src/engine/client/b.ts", ""),
       ],
-      ["src/engine/sim/a.ts:4: the simulator imports src/engine/client/b.ts"],
+      ["src/engine/debugger/a.ts:4: the simulator imports src/engine/client/b.ts"],
     ],
     [
       "the log's merge in another service",

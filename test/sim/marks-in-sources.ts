@@ -5,7 +5,9 @@ import { messageKinds } from "../../src/engine/debugger/grammar/words.ts";
 
 const ENGINE = join(import.meta.dir, "..", "..", "src", "engine");
 const FOLDERS =
-  "log/merge paxos sync volume s3/metadata s3/chunks s3/audit assembly operations sim".split(" ");
+  "log/merge paxos sync volume s3/metadata s3/chunks s3/audit assembly operations sim debugger".split(
+    " ",
+  );
 const sourcesIn = (folder: string): string[] => [
   ...new Bun.Glob(`${folder}/**/*.ts`).scanSync(ENGINE),
 ];

@@ -35,7 +35,7 @@ const LAYERS: Layers = [
   ["calls"],
   ["node", "client"],
   ["backup", "capture", "sim", "page"],
-  ["console"],
+  ["console", "debugger"],
   ["repl"],
   ["cmd"],
 ];
@@ -51,9 +51,37 @@ const INNER_LAYERS: Readonly<Record<string, Layers>> = {
     ["api"],
     ["admin"],
   ],
+  sim: [
+    ["world"],
+    ["host", "seeds", "waiting"],
+    ["paxos"],
+    ["log", "sync", "volume"],
+    ["assignment", "founding", "s3"],
+    ["operations", "probes"],
+    ["node"],
+    ["slow"],
+  ],
+  debugger: [
+    ["grammar", "topics"],
+    ["steps"],
+    ["subjects"],
+    ["verbs"],
+    ["blame", "waiting", "seeds"],
+    ["inspect"],
+    ["diagram"],
+    ["stage"],
+    ["paxos", "log", "s3", "volume"],
+    ["kv", "assignment"],
+    ["sync"],
+    ["rehearse", "search", "founding"],
+    ["whatif", "operations"],
+    ["node"],
+    ["real", "scenario", "areas.ts"],
+  ],
 };
-/** The simulator runs the shipping cores without ever touching what performs effects for real. */
-const NOT_FOR_SIM = /^src\/engine\/(os|config|calls|node|client)\//;
+/** The simulator and the debugger run the shipping cores without ever touching what performs effects for real. */
+const SIMULATED = /^src\/engine\/(sim|debugger)\//;
+const NOT_FOR_SIM = /^src\/engine\/(os|config|calls|node|client|backup|capture)\//;
 /** The other services know the log's formats, and nothing of how it is merged or served. */
 const OTHER_SERVICES = /^src\/engine\/(kv|volume|s3)\//;
 const INSIDE_OF_LOG = /^src\/engine\/log\/(?!format\/)/;
@@ -161,7 +189,7 @@ function layerRules(imports: readonly Import[]): Finding[] {
     if (to.startsWith("fixtures/") && TOP.test(from.path)) return []; // fixture clusters are embedded in the binary
     if (!to.startsWith("src/"))
       return finding(`imports ${wanted}, outside src`, "what ships lives in src");
-    if (from.path.startsWith("src/engine/sim/") && NOT_FOR_SIM.test(to))
+    if (SIMULATED.test(from.path) && NOT_FOR_SIM.test(to))
       return finding(
         `the simulator imports ${to}`,
         "build nodes through assembly/; effects are performed by sim/world/world.ts",

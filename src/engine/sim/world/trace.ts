@@ -31,7 +31,7 @@ const NOTICEABLE_MS = 500;
 /** What follows the answer to a request that took this long: `, after 4012 ms`, or nothing. */
 export const delayText = (ms: number): string => (ms < NOTICEABLE_MS ? "" : `, after ${ms} ms`);
 
-/** Follows a replay, to find out what its events did (`sim/inspect`). It must not change the world. */
+/** Follows a replay, to find out what its events did (`debugger/inspect`). It must not change the world. */
 export type ReplayWatcher = {
   /** A step or a command begins or ends here. */
   cut(): void;
