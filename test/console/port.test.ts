@@ -1,4 +1,5 @@
 /** The rules of the console's port, with a stand-in for the gateway that checks signatures as the real one does. */
+
 import { expect, test } from "bun:test";
 import {
   signedHeaders,
@@ -6,6 +7,7 @@ import {
   type UnsignedRequest,
   urlOf,
 } from "../../src/engine/console/api/sign.ts";
+import { immediateTask, toPromise } from "../../src/engine/host/task.ts";
 import { jsonAnswer } from "../../src/engine/http/types.ts";
 import { answerConsole } from "../../src/engine/node/console/answer.ts";
 import { ClientPorts } from "../../src/engine/node/http/client-ports.ts";
@@ -42,8 +44,11 @@ async function ask(
     tlsVersion: 1.3,
     isGone: () => false,
     sendAhead: (head) => void heads.push(head),
-    read: async () => null,
-    lane: { store: () => Promise.reject(), download: async (head) => void heads.push(head) },
+    read: () => immediateTask(() => null),
+    lane: {
+      store: () => expect.unreachable(),
+      download: (head) => immediateTask(() => void heads.push(head)),
+    },
   };
   const response = await answerConsole(request, {
     about: () => ({
@@ -57,7 +62,8 @@ async function ask(
       const head = { status: 200, headers: { ...STORED } };
       reached.push(relayed);
       relayed.sendAhead(head, " ");
-      await relayed.lane?.download(head, {} as ReadPlan, () => {});
+      if (relayed.lane !== null)
+        await toPromise(relayed.lane.download(head, {} as ReadPlan, () => {}));
       return head;
     },
     adminToken: () => (hasAdminToken ? "token" : null),

@@ -71,7 +71,11 @@ test("chunks that are written and read beside each other keep their own bytes, a
     for (const { id, data } of spans) await write(path.mover, id, rng.split(data));
     using outflow = new Outflow(path, { spans, key: null });
     const pieces: Uint8Array[] = [];
-    for (let piece = await outflow.next(); piece !== null; piece = await outflow.next()) {
+    for (
+      let piece = await toPromise(outflow.next());
+      piece !== null;
+      piece = await toPromise(outflow.next())
+    ) {
       const unusedBytes = rng.pick([0, rng.below(piece.length)]);
       pieces.push(piece.slice(0, piece.length - unusedBytes));
       if (unusedBytes > 0) outflow.rewind(unusedBytes);
@@ -91,5 +95,5 @@ test("a damaged block in the page cache is not handed on", async () => {
     spans: [{ id, size: BLOCK, from: 0, to: BLOCK }],
     key: null,
   });
-  await expect(outflow.next()).rejects.toMatchObject({ code: "CHUNK_UNREADABLE" });
+  await expect(toPromise(outflow.next())).rejects.toMatchObject({ code: "CHUNK_UNREADABLE" });
 });

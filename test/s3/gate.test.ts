@@ -1,5 +1,7 @@
 /** The gateway's gate while the node has no leader, on a clock that only its timers move. */
+
 import { expect, test } from "bun:test";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { pendingStep } from "../../src/engine/operations/missing.ts";
 import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
 
@@ -33,10 +35,13 @@ function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
   const gateway = new S3Gateway(options as unknown as GatewayOptions);
   // Behind the gate, this method is refused before anything is read.
   const request = { method: "PATCH", target: "/docs", headers: new Map() };
-  const status = async () => (await gateway.answer(request as never))?.status;
+  const status = async () => (await toPromise(gateway.answer(request as never)))?.status;
   const probe = async (name: string) =>
-    (await gateway.answer({ ...request, method: "GET", target: `/minio/health/${name}` } as never))
-      ?.status;
+    (
+      await toPromise(
+        gateway.answer({ ...request, method: "GET", target: `/minio/health/${name}` } as never),
+      )
+    )?.status;
   return { gateway, clock, status, probe };
 }
 

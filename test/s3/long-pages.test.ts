@@ -1,7 +1,13 @@
 /** Pages of a listing that a lane makes or ends, against short pages of the main thread. */
+
 import { expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
-import { frozenState, unappliedIn } from "../../src/engine/paxos/services/large-read.ts";
+import { taskOf, toPromise } from "../../src/engine/host/task.ts";
+import {
+  collectRead,
+  frozenState,
+  unappliedIn,
+} from "../../src/engine/paxos/services/large-read.ts";
 import {
   listBucket,
   listBucketUploads,
@@ -45,19 +51,22 @@ async function listAll(list: typeof listBucket, count: number, turns = true) {
   });
   const found = { entries: [] as string[], prefixes: [] as string[], largeCount: 0 };
   const { rows, layer } = master;
-  const large = readsOn(
+  const reads = readsOn(
     (spans) => frozenState(treeSnapshot(emptyTree, "empty"), unappliedIn([layer], spans, 0)),
     () => void found.largeCount++,
   );
+  const large = (read, ask) => taskOf(collectRead(reads(read, ask)).then(({ result }) => result));
   const fixed = { delimiter: "/", "max-keys": `${count}`, "max-uploads": `${count}` };
   for (let markers = {}; ;) {
     if (turns) for (const work of timers.splice(0)) work();
-    const { body = "" } = await list({
-      query: new Map(Object.entries({ ...fixed, ...markers })),
-      bucket: { id: inBucket.bucketId },
-      read: (work: (rows: S3Rows) => unknown) => work(rows),
-      services: { large, listBudget },
-    } as unknown as S3Call);
+    const { body = "" } = await toPromise(
+      list({
+        query: new Map(Object.entries({ ...fixed, ...markers })),
+        bucket: { id: inBucket.bucketId },
+        read: (work: (rows: S3Rows) => unknown) => work(rows),
+        services: { large, listBudget },
+      } as unknown as S3Call),
+    );
     const xml = typeof body === "string" ? body : fromUtf8(body);
     const [entries, prefixes] = [xml.match(ENTRIES) ?? [], xml.match(PREFIXES) ?? []];
     found.entries.push(...entries);

@@ -1,5 +1,7 @@
 /** The guards of MinIO's extensions, on rows in memory. `minio-extensions` tests them on a real node. */
+
 import { expect, test } from "bun:test";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
 import { listBucket } from "../../src/engine/s3/api/buckets/list.ts";
 import { ANONYMOUS, findBucket, S3Call } from "../../src/engine/s3/api/call.ts";
@@ -51,7 +53,9 @@ test("a listing shows the tags and metadata only of what the caller may read", a
       headers: [{ name: "x-amz-meta-note", value: `note-${key}` }],
       tags: [{ name: "tag", value: key }],
     });
-  const { body } = await listBucket(anonymousCall(master, "/docs?list-type=2&metadata=true"));
+  const { body } = await toPromise(
+    listBucket(anonymousCall(master, "/docs?list-type=2&metadata=true")),
+  );
   expect(String(body).match(/note-\w|tag=\w/g)).toEqual(["note-a", "tag=b"]);
 });
 
@@ -60,7 +64,7 @@ test("a forced delete takes no neighbour of its key, and needs the right to each
   for (const key of ["k", "k-2", "k/a", "k2/a", "shut/a"]) master.put(key);
   const keysOf = async (target: string): Promise<string[]> => {
     const call = anonymousCall(master, target);
-    return (await forcedDeletions(call, new Permissions(call))).map(({ key }) => key);
+    return (await toPromise(forcedDeletions(call, new Permissions(call)))).map(({ key }) => key);
   };
   expect(await keysOf("/docs/k")).toEqual(["k/a", "k"]);
   await expect(keysOf("/docs/shut")).rejects.toMatchObject({ code: "AccessDenied" });

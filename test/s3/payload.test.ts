@@ -1,6 +1,7 @@
 import { beforeAll, describe, expect, test } from "bun:test";
 import * as fc from "fast-check";
 import { joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
+import { immediateTask, toPromise } from "../../src/engine/host/task.ts";
 import { ChunkedBody } from "../../src/engine/s3/api/body/chunked.ts";
 import {
   ALGORITHM_NAMES,
@@ -107,16 +108,20 @@ describe("aws-chunked", () => {
   ): Promise<number | string> {
     const bytes = utf8(body);
     let [at, length] = [0, 0];
-    const source = async (): Promise<Uint8Array | null> => {
+    const source = (): Uint8Array | null => {
       at += pieceBytes;
       return at - pieceBytes < bytes.length ? bytes.subarray(at - pieceBytes, at) : null;
     };
-    const chunked = new ChunkedBody(source, {
+    const chunked = new ChunkedBody(() => immediateTask(source), {
       seed,
       signer: { key, scope, time: "20130524T000000Z" },
     });
     try {
-      for (let data = await chunked.read(); data !== null; data = await chunked.read())
+      for (
+        let data = await toPromise(chunked.read());
+        data !== null;
+        data = await toPromise(chunked.read())
+      )
         length += data.length;
       return length;
     } catch (error) {

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { Future, immediateTask } from "../../src/engine/host/task.ts";
+import { Future, immediateTask, toPromise } from "../../src/engine/host/task.ts";
 import { fetchAgreedTime, policyNeedsTime } from "../../src/engine/s3/api/access/context.ts";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
 import { parseSignature } from "../../src/engine/s3/api/auth/auth.ts";
@@ -34,7 +34,7 @@ const requestOf = (method: string, target: string, headers = {}): S3Request => (
   sendAhead: () => {},
   lane: null as never,
   isGone: () => false,
-  read: async () => null,
+  read: () => immediateTask(() => null),
 });
 const credentials = { accessKey: "KEY", secretKey: "secret" };
 const newBucket = {
@@ -106,14 +106,14 @@ test("URLs and forms expire by the majority's time, and by the node's only witho
     for (const query of [v4, v2]) {
       // This header is refused just after the URL's time has been checked.
       const request = requestOf("GET", `/docs/k?${query}`, { "x-cairn-consistency": "none" });
-      refusals.push(String((await gateway.answer(request))?.body));
+      refusals.push(String((await toPromise(gateway.answer(request)))?.body));
     }
     const pieces = [Buffer.from(form)];
     const post = requestOf("POST", "/docs", { "content-type": "multipart/form-data; boundary=b" });
-    const read = async () => pieces.pop() ?? null;
+    const read = () => immediateTask(() => pieces.pop() ?? null);
     const services = gateway.servicesOf(table as never);
     const call = new S3Call(services, { ...post, read }, parseTarget(post, null));
-    refusals.push(await postObject(call).then(String, (error) => error.message));
+    refusals.push(await toPromise(postObject(call)).then(String, (error) => error.message));
     return refusals.map((text) => text.includes("expired"));
   };
   expect(await areExpired(endMs - 1, endMs)).toEqual([true, true, true]);
@@ -161,7 +161,7 @@ test("a copy needs the right to read the source bucket, not the target bucket", 
     });
     const call = callOf(master, request);
     call.caller = { ...ANONYMOUS, key: { ...credentials, grants: grants.map(parseGrant) } };
-    return putObject(call).catch((error) => error.code ?? error);
+    return toPromise(putObject(call)).catch((error) => error.code ?? error);
   };
   expect(await copyWith("mine:rw")).toBe("AccessDenied");
   expect(await copyWith("mine:w", "docs:r")).toBe("PreconditionFailed");
@@ -187,7 +187,7 @@ test("a condition on time takes the majority's time, and fails the request witho
     if (agreedMs === null) time.reject(new EngineError("NOT_READY", "too few nodes answer"));
     else time.resolve(agreedMs);
     Object.assign(call.services.table, { clock: { polledMs: () => null, presentMs: () => time } });
-    if (policyNeedsTime(call, "docs")) await fetchAgreedTime(call);
+    if (policyNeedsTime(call, "docs")) await toPromise(fetchAgreedTime(call));
     return new Permissions(call).allows({ action: "PutObject", key: "k" });
   };
   expect([await allowsAt(Date.UTC(2029, 0)), await allowsAt(Date.UTC(2031, 0))]).toEqual([
@@ -251,7 +251,7 @@ test("a copy by a caller who may not read tags gets none that are set meanwhile"
   master.put("k");
   const call = callOf(master, requestOf("PUT", "/docs/copy", { "x-amz-copy-source": "docs/k" }));
   call.caller = { ...ANONYMOUS, key: { ...credentials, grants: [parseGrant("docs:rw")] } };
-  call.commit = async (command) => {
+  call.commit = (command) => {
     master.run({
       kind: "tag",
       ...inBucket,
@@ -259,9 +259,9 @@ test("a copy by a caller who may not read tags gets none that are set meanwhile"
       versionId: null,
       tags: [{ name: "a", value: "b" }],
     });
-    return master.run(command);
+    return immediateTask(() => master.run(command));
   };
-  await putObject(call);
+  await toPromise(putObject(call));
   expect(findVersion(master.rows, call.bucket, "copy", null)?.version.tags).toEqual([]);
 });
 
@@ -396,7 +396,7 @@ test("a write that was admitted to a deleted bucket does not reach a new one of 
 test("a key for a prefix does not get the totals of its bucket", async () => {
   const master = new Master();
   master.run({ ...newBucket, bucket: "totals" });
-  const totalsFor = (grant: string, query = ""): ReturnType<typeof getUsage> => {
+  const totalsFor = (grant: string, query = "") => {
     const call = callOf(master, requestOf("GET", `/totals?cairn-usage${query}`));
     Object.assign(call.services.table.deps, {
       ask: () => immediateTask(() => ({ kind: "table.version" })),
@@ -406,7 +406,7 @@ test("a key for a prefix does not get the totals of its bucket", async () => {
       },
     });
     call.caller = { ...ANONYMOUS, key: { ...credentials, grants: [parseGrant(grant)] } };
-    return getUsage(call);
+    return toPromise(getUsage(call));
   };
   expect((await totalsFor("totals:l")).body).toContain('"isComplete":true');
   await expect(totalsFor("totals/mine/*:l")).rejects.toMatchObject({ code: "AccessDenied" });

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { S3 } from "@aws-sdk/client-s3";
 import { S3Client } from "../../src/engine/client/s3.ts";
-import { Future } from "../../src/engine/host/task.ts";
+import { Future, taskOf, toPromise } from "../../src/engine/host/task.ts";
 import { S3_LIMITS } from "../../src/engine/node/s3/connection.ts";
 import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
 import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
@@ -62,8 +62,11 @@ const gateway = new S3Gateway({
   acls: { isDue: () => false },
   onBug: console.error,
 } as unknown as GatewayOptions);
-const answer = (request: ClientRequest) =>
-  gateway.answer(Object.assign(request, { lane: null }) as never);
+function answer(request: ClientRequest) {
+  const read = request.read.bind(request);
+  const asTasks = { lane: null, read: (offset: number) => taskOf(read(offset)) };
+  return toPromise(gateway.answer(Object.assign(request, asTasks) as never));
+}
 const server = await listenS3({ host: "127.0.0.1", port: 0 }, { answer, failed() {} }, S3_LIMITS);
 afterAll(() => server.close(0));
 

@@ -63,7 +63,7 @@ function budgetWith(places: number, seats: number) {
         const placed = budget.proceed(client.transfer, movedBytes, heldBytes);
         client.isStalled = false;
         client.isQueued = placed !== null;
-        void placed?.then(() => {
+        placed?.onDone(() => {
           client.isQueued = false;
         });
       },

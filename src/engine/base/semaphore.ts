@@ -1,5 +1,5 @@
 /**
- * A counting semaphore for code that uses `await`. Waiters are served in order of arrival. With
+ * A counting semaphore. Waiters are served in order of arrival. With
  * "both ends", the oldest and the newest take turns, so that a client need not wait for a whole crowd.
  */
 export class Semaphore {
@@ -24,7 +24,12 @@ export class Semaphore {
   }
 
   async take(): Promise<void> {
-    if (!this.tryTake()) await new Promise<void>((resolve) => this.waiting.push(resolve));
+    if (!this.tryTake()) await new Promise<void>((resolve) => this.enqueue(resolve));
+  }
+
+  /** Has `release` pass a slot to `taken`. Call it only after `tryTake` has failed. */
+  enqueue(taken: () => void): void {
+    this.waiting.push(taken);
   }
 
   readonly release = (): void => {

@@ -4,6 +4,7 @@
  * runtime's microtask queue. A task resumes inside the event that it waited for, so the simulator
  * can replay it exactly.
  */
+import type { Semaphore } from "../base/semaphore.ts";
 import type { Wait } from "../base/waits.ts";
 
 /** What a task yields: a function that is given the way to resume it, or the future that it awaits. */
@@ -206,6 +207,26 @@ export const taskOf = <T>(promise: Promise<T>): Task<T> => futureOf(promise)[Sym
 /** A task that never waits. The work runs when the task does. */
 export function* immediateTask<T>(work: () => T): Task<T> {
   return yield* new Future<T>().resolve(work());
+}
+
+/** Runs a task, and gives what it throws to `handle`, like a promise's `catch`. */
+export function* catching<T, Handled>(
+  task: Task<T>,
+  handle: (error: unknown) => Handled,
+): Task<T | Handled> {
+  try {
+    return yield* task;
+  } catch (error) {
+    return handle(error);
+  }
+}
+
+/** Takes one of a semaphore's slots. */
+export function* slotOf(semaphore: Semaphore): Task {
+  if (semaphore.tryTake()) return;
+  const taken = new Future<void>();
+  semaphore.enqueue(() => taken.resolve());
+  yield* taken;
 }
 
 /** Stands for several futures: the first wait among them, from all the nodes that owe the same. */

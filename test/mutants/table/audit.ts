@@ -143,6 +143,6 @@ export const auditMutants: readonly Mutant[] = [
   {
     name: "gate.election-refused",
     test: ["s3/gate", "waits through an election"],
-    edits: [["await this.election;", ""]],
+    edits: [["yield* this.election;", ""]],
   },
 ];

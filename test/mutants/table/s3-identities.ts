@@ -129,7 +129,7 @@ export const identityMutants: readonly Mutant[] = [
     "true",
   ]),
   rights("header-never-expires", EXPIRE, [
-    "if («canExpire(call)») await refuseExpiredKey",
+    "if («canExpire(call)») yield* refuseExpiredKey",
     "false",
   ]),
   rights("form-never-expires", EXPIRE, ["checkKeyExpiry(key, nowMs);", ";"]),

@@ -3,6 +3,7 @@
 import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
 import { HttpRefusal } from "../../../src/engine/client/retry.ts";
 import type { S3ClientRequest } from "../../../src/engine/client/s3.ts";
+import { spawn } from "../../../src/engine/host/task.ts";
 import { listBucket, listBucketVersions } from "../../../src/engine/s3/api/buckets/list.ts";
 import { ListBudget } from "../../../src/engine/s3/api/buckets/list-budget.ts";
 import type { S3Call } from "../../../src/engine/s3/api/call.ts";
@@ -18,7 +19,6 @@ import {
   rowKeys,
 } from "../../../src/engine/s3/metadata/schema.ts";
 import { reasonOfRefusal } from "../../../src/engine/s3/protocol/errors.ts";
-import type { S3Response } from "../../../src/engine/s3/protocol/request.ts";
 
 export type Chunks = Map<string, Uint8Array>;
 /** `pageCount`: the entries on a page of a listing or of the records. */
@@ -67,7 +67,7 @@ function answer(held: Held, { path, query = {} }: S3ClientRequest): [string, Uin
       services: { listBudget: new ListBudget({ timer: () => () => {} }) },
     } as unknown as S3Call;
     const isVersions = "versions" in query;
-    const { body } = (isVersions ? listBucketVersions : listBucket)(call) as S3Response;
+    const { body } = spawn((isVersions ? listBucketVersions : listBucket)(call)).result();
     return [isVersions ? "listing" : "objects", utf8(body as string)];
   }
   const audit = auditOf(rows, bucket.id);

@@ -4,7 +4,7 @@ import fixture from "../../../fixtures/formats/s3-v6-feed/rows.json";
 import { Mask } from "../../../src/engine/capture/mask.ts";
 import { maskedS3Row } from "../../../src/engine/capture/mask-s3.ts";
 import { subscriberProblems } from "../../../src/engine/health/subscribers.ts";
-import { Future, spawn } from "../../../src/engine/host/task.ts";
+import { Future, spawn, toPromise } from "../../../src/engine/host/task.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { ANONYMOUS, findBucket, S3Call } from "../../../src/engine/s3/api/call.ts";
 import { refreshCall, visibleChanges } from "../../../src/engine/s3/api/events/reader.ts";
@@ -430,10 +430,10 @@ test("a listener is judged by its key's grants as they are now", async () => {
   const call = callWith(leader, ["docs:l"]);
   for (const key of ["a", "b"]) leader.put(key);
   leader.run({ kind: "update-key", accessKey: "KEY", grants: ["docs/b*:l"], name: null });
-  await refreshCall(call);
+  await toPromise(refreshCall(call));
   expect(seenBy(call, leader)).toEqual([["b", 0]]);
   leader.run({ kind: "revoke-key", accessKey: "KEY" });
-  await expect(refreshCall(call)).rejects.toThrow("does not exist");
+  await expect(toPromise(refreshCall(call))).rejects.toThrow("does not exist");
 });
 
 test("the stored rows of a feed read as they were written, and no capture has them", () => {

@@ -142,12 +142,23 @@ export class Bench {
       },
     });
     const pieces = body.length > 0 ? [Buffer.from(body)] : [];
-    const answer = await gateway.answer({
-      ...{ method, target: path, address: "127.0.0.1", isSecure: false, lane: null, isFromConsole },
-      headers: new Map(Object.entries({ host, "content-length": String(body.length), ...headers })),
-      isGone: () => false,
-      read: async () => pieces.pop() ?? null,
-    });
+    const answer = await toPromise(
+      gateway.answer({
+        ...{
+          method,
+          target: path,
+          address: "127.0.0.1",
+          isSecure: false,
+          lane: null,
+          isFromConsole,
+        },
+        headers: new Map(
+          Object.entries({ host, "content-length": String(body.length), ...headers }),
+        ),
+        isGone: () => false,
+        read: () => immediateTask(() => pieces.pop() ?? null),
+      }),
+    );
     const text = String(answer.body ?? "");
     const code = /<Code>(\w+)<|"Code":"(\w+)"/.exec(text)?.slice(1).join("") ?? "ok";
     return { status: answer.status, headers: answer.headers, body: answer.body, text, code };

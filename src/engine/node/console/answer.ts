@@ -3,8 +3,10 @@
  * signed S3 requests, signing in, and the admin port's routes for keys, quotas and health. It decides
  * no access itself.
  */
+
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { toPromise } from "../../host/task.ts";
 import {
   errorAnswer,
   failureAnswer,
@@ -119,7 +121,7 @@ async function relayAdmin(request: S3Request, parts: ConsoleParts): Promise<Http
     stranger: "unknown",
     target: request.target.slice("/admin".length),
     header: (name) => request.headers.get(name),
-    body: (bytesMax) => new Payload(request, { ...UNSIGNED, bytesMax }).bytes(),
+    body: (bytesMax) => toPromise(new Payload(request, { ...UNSIGNED, bytesMax }).bytes()),
     signal: new AbortController().signal,
   });
   return { ...answer, headers: { ...answer.headers, ...NO_STORE } };

@@ -15,7 +15,7 @@ import type { NodeConfig } from "../../config/config.ts";
 import { advertisedUrl } from "../../config/security-config.ts";
 import { webhooksFromVariables } from "../../config/webhook-config.ts";
 import type { Host } from "../../host/host.ts";
-import { Future, futureOf, spawn, toPromise } from "../../host/task.ts";
+import { Future, futureOf, spawn, taskOf, toPromise } from "../../host/task.ts";
 import type { LogAccess } from "../../http/access.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
@@ -27,7 +27,7 @@ import { unreachableMembers } from "../../operations/report.ts";
 import type { Endpoint } from "../../os/endpoint.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import { random } from "../../os/random.ts";
-import type { LargeReads } from "../../paxos/services/large-read.ts";
+import { collectRead, type LargeReads } from "../../paxos/services/large-read.ts";
 import type { StalePresetReport } from "../../s3/admin/leftovers.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
@@ -120,7 +120,8 @@ export class S3Host {
       health: () => hooks.health(),
       table: () => this.table,
       lanes: () => this.openLanes(),
-      large: hooks.reads,
+      large: (read, ask) =>
+        taskOf(collectRead(hooks.reads(read, ask)).then(({ result }) => result)),
       logRoles: () => node.merge,
       keyring: () => this.secret.keyring(),
       random,
@@ -287,7 +288,7 @@ export class S3Host {
   readSpans(spans: readonly ChunkSpan[]): Promise<Uint8Array> {
     const { mover } = this.openTable();
     const areSmall = spans.every(({ size }) => size <= SMALL_CHUNK_BYTES);
-    return areSmall ? readRawSpans(mover, spans) : this.openLanes().readWhole(spans);
+    return toPromise(areSmall ? readRawSpans(mover, spans) : this.openLanes().readWhole(spans));
   }
 
   /** Handles a request from another member. */
@@ -367,7 +368,7 @@ export class S3Host {
   private answer(request: S3Request): Promise<S3Response | null> {
     const own = fingerprintAnswer(this.node, request);
     if (own !== null) return Promise.resolve(own);
-    return this.hooks.times.timed("s3", () => this.gateway.answer(request));
+    return this.hooks.times.timed("s3", () => toPromise(this.gateway.answer(request)));
   }
 
   private async answerConsole(request: S3Request, parts: ConsoleParts): Promise<S3Response | null> {

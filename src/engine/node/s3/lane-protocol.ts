@@ -4,6 +4,7 @@
  */
 
 import type { ListedWait } from "../../base/waits.ts";
+import type { Future, Task } from "../../host/task.ts";
 import type { IoByteCounts } from "../../s3/chunks/lane.ts";
 import type { NewChunk } from "../../s3/chunks/transfer/writer.ts";
 import { S3Error, type S3ErrorData } from "../../s3/protocol/errors.ts";
@@ -32,7 +33,8 @@ export const wrapS3Outcome = <T>(work: Promise<T>): Promise<S3Outcome<T>> =>
         : Promise.reject(error),
   );
 
-export function unwrapS3Outcome<T>(outcome: S3Outcome<T>): T {
+export function* unwrapS3Outcome<T>(call: Future<S3Outcome<T>>): Task<T> {
+  const outcome = yield* call;
   if ("refusal" in outcome) throw new S3Error(...outcome.refusal);
   return outcome.value;
 }

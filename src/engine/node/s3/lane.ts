@@ -136,7 +136,7 @@ export class S3Lane {
             this.checksums ??= loadChecksums();
             await this.checksums;
             const { path, uploads } = this.openChunks();
-            return storeBody(path, uploads, this.startJob(id), source, plan, chunk);
+            return toPromise(storeBody(path, uploads, this.startJob(id), source, plan, chunk));
           }),
         ),
       sendAhead: (id, head, text) => this.openOf(id).request.sendAhead(head, text),
@@ -233,7 +233,7 @@ export class S3Lane {
     const { path, downloads } = this.openChunks();
     const download = new Download(path, downloads, plan);
     const rest: ResponseStream = {
-      next: () => download.next(),
+      next: () => toPromise(download.next()),
       blocked: (takeBack) => download.blocked(takeBack),
       close: () => {
         download.close();
@@ -241,7 +241,7 @@ export class S3Lane {
       },
     };
     try {
-      await download.open();
+      await toPromise(download.open());
       this.respond(id, head, { rest });
     } catch (error) {
       download.close();

@@ -9,8 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { ListedWait } from "../../base/waits.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import type { Future } from "../../host/task.ts";
-import { toPromise } from "../../host/task.ts";
+import { type Future, immediateTask, taskOf, toPromise } from "../../host/task.ts";
 import type { LaneChunkCalls, MainChunkCalls } from "../../s3/chunks/lane.ts";
 import type { ChunkWorker, ChunkWorkers } from "../../s3/chunks/storage/store.ts";
 import type { LaneJobs, ResponseHead } from "../../s3/protocol/plans.ts";
@@ -88,14 +87,16 @@ export class S3Lanes implements LaneJobs {
     this.give("links", ({ lane }) => lane.takeLink(link));
 
   readonly hash: LaneJobs["hash"] = (plan, sizes) =>
-    this.give("jobs", ({ pipe }) => toPromise(pipe.call("hash", plan, sizes)));
+    taskOf(this.give("jobs", ({ pipe }) => toPromise(pipe.call("hash", plan, sizes))));
 
   readonly readWhole: LaneJobs["readWhole"] = (spans) =>
-    this.give("jobs", ({ pipe }) => toPromise(pipe.call("readWhole", spans)));
+    taskOf(this.give("jobs", ({ pipe }) => toPromise(pipe.call("readWhole", spans))));
 
   readonly parseList: LaneJobs["parseList"] = (root, body) =>
-    this.give("jobs", ({ pipe }) =>
-      toPromise(pipe.call("parseList", root, body)).then(unwrapS3Outcome),
+    taskOf(
+      this.give("jobs", ({ pipe }) =>
+        toPromise(unwrapS3Outcome(pipe.call("parseList", root, body))),
+      ),
     );
 
   /** Asks each worker what its transfers wait for. */
@@ -163,7 +164,7 @@ const withoutLane = (request: ClientRequest): S3Request => ({
   tlsVersion: request.tlsVersion,
   isGone: () => request.isGone(),
   sendAhead: (head, text) => request.sendAhead(head, text),
-  read: (offset) => request.read(offset),
+  read: (offset) => taskOf(request.read(offset)),
   lane: null,
 });
 
@@ -228,15 +229,15 @@ class JoinedLane {
         tlsVersion,
         isGone: () => open.isGone,
         sendAhead: (head, text) => pipe.notify("sendAhead", id, head, text),
-        read: async (offset) =>
+        read: (offset) =>
           arrived === null
-            ? unwrapS3Outcome(await toPromise(pipe.call("read", id, offset)))
-            : pieceAt(arrived, offset),
+            ? unwrapS3Outcome(pipe.call("read", id, offset))
+            : immediateTask(() => pieceAt(arrived, offset)),
         lane: {
-          store: (...job) => toPromise(pipe.call("store", id, ...job)).then(unwrapS3Outcome),
+          store: (...job) => unwrapS3Outcome(pipe.call("store", id, ...job)),
           download: (head, plan, ended) => {
             open.ended = ended;
-            return toPromise(pipe.call("download", id, textOf(head), plan)).then(unwrapS3Outcome);
+            return unwrapS3Outcome(pipe.call("download", id, textOf(head), plan));
           },
         },
       },

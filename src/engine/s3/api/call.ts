@@ -3,8 +3,8 @@
  * metadata of this node's replica, and the way to the leader and the chunk stores.
  */
 
-import { toPromise } from "../../host/task.ts";
-import type { LargeReads } from "../../paxos/services/large-read.ts";
+import { immediateTask, type Task } from "../../host/task.ts";
+import type { LargeRead } from "../../paxos/services/large-read.ts";
 import type { LogClient } from "../audit/log-client.ts";
 import { auditOf } from "../metadata/audit/trail.ts";
 import type { S3Command } from "../metadata/commands.ts";
@@ -19,6 +19,7 @@ import {
   isBucketName,
   type RequestTarget,
   type S3Request,
+  type S3Response,
   uriDecode,
 } from "../protocol/request.ts";
 import { UNSIGNED_PAYLOAD } from "../protocol/sigv4.ts";
@@ -51,7 +52,8 @@ export type MinioMode = {
 /** The services that an S3 operation can use, including the main thread's data path. */
 export type S3Services = DataPath & {
   readonly lanes: LaneJobs;
-  readonly large: LargeReads;
+  /** Runs a large read off the main thread, on the newest chosen state. */
+  large<Ask, Result>(read: LargeRead<Ask, Result>, ask: Ask): Task<Result>;
   readonly listBudget: ListBudget;
   /** When the gateway first served, by the monotonic clock. */
   readonly openedMs: number;
@@ -91,11 +93,19 @@ const NO_REQUEST: Omit<S3Request, "headers"> = {
   ...{ method: "", target: "", address: "", isSecure: false, tlsVersion: null, lane: null },
   isGone: () => false,
   sendAhead: () => {},
-  read: async () => null,
+  read: () => immediateTask(() => null),
 };
 
 export const findBucket = (rows: S3Rows, name: string): Bucket | null =>
   isBucketName(name) ? rows.get(rowKeys.bucket(name), bucketRow) : null;
+
+/** What the gateway runs for a request. Most reads answer at once, and need not be tasks. */
+export type S3Operation = (call: S3Call) => S3Response | Task<S3Response>;
+
+export function* perform(operation: S3Operation, call: S3Call): Task<S3Response> {
+  const begun = operation(call);
+  return "status" in begun ? begun : yield* begun;
+}
 
 /** The parts of a call that are needed to read a bucket's setting. */
 export type SettingCall = Pick<S3Call, "bucket" | "read" | "responseHeaders">;
@@ -204,10 +214,10 @@ export class S3Call {
       : work(this.supposedRows);
   }
 
-  async commit(command: S3Command): Promise<CommitResult> {
+  *commit(command: S3Command): Task<CommitResult> {
     this.checkMayCommit();
     const guarded = this.guard === undefined ? command : { ...command, ifRow: this.guard };
-    return this.checked(await toPromise(this.services.table.commit(guarded)));
+    return this.checked(yield* this.services.table.commit(guarded));
   }
 
   payload(bytesMax: number, isChecksumOfBody = true): Payload {
@@ -215,8 +225,8 @@ export class S3Call {
     return new Payload(this.request, { hash, signing, bytesMax, isChecksumOfBody });
   }
 
-  async xml(root: string, bytesMax = XML_BYTES_MAX): Promise<XmlElement> {
-    return parseXml(await this.payload(bytesMax).bytes(), root);
+  *xml(root: string, bytesMax = XML_BYTES_MAX): Task<XmlElement> {
+    return parseXml(yield* this.payload(bytesMax).bytes(), root);
   }
 
   /**

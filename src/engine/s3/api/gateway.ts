@@ -7,7 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
 import { sleep } from "../../host/host.ts";
-import { toPromise } from "../../host/task.ts";
+import { catching, Future, slotOf, spawn, type Task } from "../../host/task.ts";
 import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
 import { awaitFreshness } from "../chunks/deps.ts";
@@ -36,7 +36,7 @@ import { answerSts, isStsCall, stsErrorResponse } from "./auth/sts.ts";
 import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
 import { corsHeaders, stsCorsHeaders } from "./buckets/cors.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
-import { findBucket, S3Call, type S3Services } from "./call.ts";
+import { findBucket, perform, S3Call, type S3Services } from "./call.ts";
 import { startDownload } from "./data/object-data.ts";
 import { TransferSlots } from "./data/transfers.ts";
 import { healthCheckIn } from "./minio.ts";
@@ -90,14 +90,14 @@ export class S3Gateway {
   private services: S3Services | null = null;
   private requestCount = 0;
   /** The shared wait for a leader, if one has begun since the gateway was last ready. */
-  private election: Promise<void> | "none" | "never-open" = "never-open";
+  private election: Future<void> | "none" | "never-open" = "never-open";
 
   constructor(options: GatewayOptions) {
     this.options = options;
   }
 
-  /** Answers a request, and never rejects. Returns null if the request must be repeated on a worker thread. */
-  async answer(request: S3Request): Promise<S3Response | null> {
+  /** Answers a request, and never throws. Returns null if the request must be repeated on a worker thread. */
+  *answer(request: S3Request): Task<S3Response | null> {
     const id = `${this.options.name}-${++this.requestCount}`;
     let call: S3Call | null = null;
     let operation = "None";
@@ -107,7 +107,7 @@ export class S3Gateway {
     let stsCors: Record<string, string> | null = null;
     try {
       const starting = this.isStarting ? this.options.table() : null;
-      if (starting !== null) await this.waitWhile(starting, () => this.openServices() === null);
+      if (starting !== null) yield* this.waitWhile(starting, () => this.openServices() === null);
       const target = parseTarget(request, this.isForService(request) ? null : this.options.domain);
       const check = healthCheckIn(request, target);
       if (check !== null) {
@@ -122,15 +122,15 @@ export class S3Gateway {
           response = { status: 200, headers: {} };
         } else {
           operation = "AssumeRole";
-          const services = this.openServices() ?? (await this.afterElection());
+          const services = this.openServices() ?? (yield* this.afterElection());
           const stsCall = Object.assign(new S3Call(services, request, target), { id });
-          response = await answerSts(stsCall, target, this.options.signIn).catch((error) => {
+          response = yield* catching(answerSts(stsCall, target, this.options.signIn), (error) => {
             if (error instanceof S3Error) logSignInRefusal(stsCall, error);
             throw error;
           });
         }
       } else {
-        const services = this.openServices() ?? (await this.afterElection());
+        const services = this.openServices() ?? (yield* this.afterElection());
         call = new S3Call(services, request, target);
         call.id = id;
         const adminRoute = adminRouteOf(call);
@@ -139,17 +139,17 @@ export class S3Gateway {
         operation = route.name;
         if (LISTINGS.includes(route.access)) {
           const mustWait = !this.listings.tryTake();
-          if (mustWait) await this.listings.take();
+          if (mustWait) yield* slotOf(this.listings);
           isListing = true;
           if (mustWait) call.checkIsWanted();
         }
-        await this.admit(call, route, target);
-        // Nothing is awaited between the check and the operation's first read: both see one version.
+        yield* this.admit(call, route, target);
+        // Nothing waits between the check and the operation's first read: both see one version.
         if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
         refuseUnsupported(request, route.conditions);
-        response = await route.run(call);
+        response = yield* perform(route.run, call);
         if (response.download !== undefined)
-          await startDownload(call, completed(response, call, id), response.download);
+          yield* startDownload(call, completed(response, call, id), response.download);
       }
     } catch (thrown) {
       if (thrown instanceof LaneNeeded) return null;
@@ -235,12 +235,12 @@ export class S3Gateway {
   }
 
   /** Waits for a leader election if the node has been ready before. Throws 503 if it is then still not ready. */
-  private async afterElection(): Promise<S3Services> {
+  private *afterElection(): Task<S3Services> {
     const table = this.options.table();
     const lacksLeader = (): boolean => this.options.health().missing[0]?.step === "quorum";
     if (this.election === "none" && table !== null)
-      this.election = this.waitWhile(table, lacksLeader);
-    await this.election;
+      this.election = spawn(this.waitWhile(table, lacksLeader));
+    if (this.election instanceof Future) yield* this.election;
     const services = this.openServices();
     if (services !== null) return services;
     const health = this.options.health();
@@ -250,19 +250,19 @@ export class S3Gateway {
     });
   }
 
-  private async waitWhile({ deps }: S3Node, isShut: () => boolean): Promise<void> {
+  private *waitWhile({ deps }: S3Node, isShut: () => boolean): Task {
     for (
       const untilMs = deps.monotonicMs() + ELECTION_MS;
       isShut() && deps.monotonicMs() < untilMs;
     )
-      await toPromise(sleep(deps, ELECTION_POLL_MS, "election"));
+      yield* sleep(deps, ELECTION_POLL_MS, "election");
   }
 
-  private async admit(call: S3Call, route: S3Route, target: RequestTarget): Promise<void> {
+  private *admit(call: S3Call, route: S3Route, target: RequestTarget): Task {
     const { request, headers, services } = call;
     const { deps } = services.table;
     const isPresigned = target.query.has("X-Amz-Expires") || target.query.has("AWSAccessKeyId");
-    const nowMs = isPresigned ? await timeForExpiry(call) : call.nowMs;
+    const nowMs = isPresigned ? yield* timeForExpiry(call) : call.nowMs;
     // A preflight repeats the URL of the real request, whose signature is for another method.
     let claim: SignatureClaim | null;
     try {
@@ -277,16 +277,16 @@ export class S3Gateway {
     if (mode !== "local" && mode !== "linearizable")
       throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
     const isRead = request.method === "GET" || request.method === "HEAD";
-    await toPromise(awaitFreshness(deps, { isRead, mode, minVersion }));
+    yield* awaitFreshness(deps, { isRead, mode, minVersion });
     findBucketWithCors(call);
     hoistHeaders(request, target);
     if (route.access === "none") return;
     authenticate(call, target, claim);
     const usesBucket = call.found !== null || (route.access === "CreateBucket" && claim !== null);
     if (usesBucket && services.acls.isDue(services.table))
-      await toPromise(services.acls.settle(services.table));
-    if (canExpire(call)) await refuseExpiredKey(call);
-    if (policyNeedsTime(call, call.bucketName)) await fetchAgreedTime(call);
+      yield* services.acls.settle(services.table);
+    if (canExpire(call)) yield* refuseExpiredKey(call);
+    if (policyNeedsTime(call, call.bucketName)) yield* fetchAgreedTime(call);
     if (isForMissingBucket(call, route)) hideMissingBucket(call, call.bucketName, call.key);
     if (route.access === "new-object" || route.access === "CreateBucket")
       dropBarredAcl(call, request.headers, call.key);

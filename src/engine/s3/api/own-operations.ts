@@ -2,7 +2,7 @@
  * Cairn's own S3 operations that report an access key's rights and a bucket's usage.
  */
 
-import { toPromise } from "../../host/task.ts";
+import type { Task } from "../../host/task.ts";
 import { keyRow, rowKeys } from "../metadata/schema.ts";
 import type { KeyIdentity } from "../policy/keys.ts";
 import { NO_MATCH, plainTextOf } from "../policy/patterns.ts";
@@ -47,13 +47,13 @@ export function getGrants(call: S3Call): S3Response {
   return jsonResponse({ grants, identity: { parent, policies, groups }, folders });
 }
 
-export async function getUsage(call: S3Call): Promise<S3Response> {
+export function* getUsage(call: S3Call): Task<S3Response> {
   // A policy may allow listing only with these parameters, which must not reveal the whole bucket's
   // totals.
   if (["prefix", "delimiter", "max-keys"].some((name) => call.query.has(name)))
     throw new S3Error("InvalidArgument", "The totals are of the whole bucket.");
   new Permissions(call).require({ action: "ListBucketVersions" });
   const query = new URLSearchParams({ bucket: call.bucketName });
-  const { next, ...usage } = await toPromise(readUsage(call.services.table, query));
+  const { next, ...usage } = yield* readUsage(call.services.table, query);
   return jsonResponse({ ...usage, isComplete: next === null } satisfies BucketTotals);
 }

@@ -6,7 +6,7 @@
 import type { SettingName } from "../metadata/schema.ts";
 import type { Action } from "../policy/actions.ts";
 import { notImplemented, S3Error } from "../protocol/errors.ts";
-import type { RequestTarget, S3Response } from "../protocol/request.ts";
+import type { RequestTarget } from "../protocol/request.ts";
 import { isRefusedParameter } from "../protocol/unsupported.ts";
 import { getAcl, putBucketAcl, putObjectAcl } from "./access/acl-operations.ts";
 import {
@@ -36,7 +36,7 @@ import { getCors, preflight, putCors } from "./buckets/cors.ts";
 import { ifSetting } from "./buckets/if-setting.ts";
 import { getLifecycle, putLifecycle } from "./buckets/lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./buckets/list.ts";
-import type { S3Call } from "./call.ts";
+import type { S3Operation } from "./call.ts";
 import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
 import { listen } from "./events/listen.ts";
 import { getNotification, putNotification } from "./events/rules.ts";
@@ -81,7 +81,7 @@ export type RouteAccess = Action | "key" | "any" | "new-object" | "each-key" | "
 export type S3Route = {
   readonly name: string;
   readonly access: RouteAccess;
-  readonly run: (call: S3Call) => S3Response | Promise<S3Response>;
+  readonly run: S3Operation;
   /** The query parameters among `SELECTORS`, such as `versionId`, that the route supports. */
   readonly parameters: readonly string[];
   /** The conditional headers, and those of MinIO's extensions, that the route honours. */

@@ -3,6 +3,7 @@
  * data.
  */
 
+import type { Task } from "../../host/task.ts";
 import type { ChunkSources } from "../chunks/deps.ts";
 import { type ChunkSpan, chunkSpans } from "../chunks/transfer/reader.ts";
 import type { NewChunk } from "../chunks/transfer/writer.ts";
@@ -122,12 +123,12 @@ export type ResponseHead = { readonly status: number; readonly headers: Record<s
 
 /** The jobs that only the worker thread with a request's connection can run. */
 export type RequestLane = {
-  store(source: SourcePlan, plan: IngestPlan, chunk: NewChunk): Promise<IngestedBody>;
+  store(source: SourcePlan, plan: IngestPlan, chunk: NewChunk): Task<IngestedBody>;
   /**
    * Streams object data as the response's body, and then calls `ended`. Resolves once the first piece
    * is read. If that read fails, nothing has been sent.
    */
-  download(head: ResponseHead, plan: ReadPlan, ended: () => void): Promise<void>;
+  download(head: ResponseHead, plan: ReadPlan, ended: () => void): Task;
 };
 
 export type XmlListRoot = "Delete" | "CompleteMultipartUpload";
@@ -138,8 +139,8 @@ export type XmlList = { readonly items: readonly XmlListItem[]; readonly isQuiet
 
 /** The jobs that any worker thread can run, since they need no client connection. */
 export type LaneJobs = {
-  hash(plan: ReadPlan, sizes: readonly number[]): Promise<Digest[]>;
+  hash(plan: ReadPlan, sizes: readonly number[]): Task<Digest[]>;
   /** Parses a long XML list. A string result is its JSON, which is cheaper to pass between threads than objects. */
-  parseList(root: XmlListRoot, body: Uint8Array): Promise<XmlList | string>;
-  readWhole(spans: readonly ChunkSpan[]): Promise<Uint8Array>;
+  parseList(root: XmlListRoot, body: Uint8Array): Task<XmlList | string>;
+  readWhole(spans: readonly ChunkSpan[]): Task<Uint8Array>;
 };

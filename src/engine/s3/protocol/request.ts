@@ -4,6 +4,7 @@
  */
 
 import { utf8 } from "../../base/bytes.ts";
+import type { Task } from "../../host/task.ts";
 import { OBJECT_KEY_BYTES_MAX } from "../metadata/schema.ts";
 import { S3Error } from "./errors.ts";
 import type { ReadPlan, RequestLane, ResponseHead } from "./plans.ts";
@@ -35,7 +36,7 @@ export type S3Request = {
    * Reads the next piece of the request body. `offset` is the number of bytes that the caller has read
    * so far. Returns null if the body ends exactly there. The first call sends `100 Continue`.
    */
-  read(offset: number): Promise<Uint8Array | null>;
+  read(offset: number): Task<Uint8Array | null>;
   /** The lane (worker thread) that has the connection, or null if the main thread has it. */
   readonly lane: RequestLane | null;
 };

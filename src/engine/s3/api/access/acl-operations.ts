@@ -3,6 +3,7 @@
  * accepted if it says the same as one of them.
  */
 
+import type { Task } from "../../../host/task.ts";
 import {
   type Acl,
   aclIn,
@@ -74,10 +75,10 @@ function cannedOf(document: XmlElement): Acl {
 }
 
 /** Reads the ACL from the header or the body, and checks that the caller may set this ACL. */
-async function requestedAcl(call: S3Call): Promise<Acl> {
+function* requestedAcl(call: S3Call): Task<Acl> {
   const { headers, query, key } = call;
   const named = aclIn(headers);
-  const body = await call.payload(XML_BYTES_MAX).bytes();
+  const body = yield* call.payload(XML_BYTES_MAX).bytes();
   if ((named === null) === (body.length === 0))
     throw new S3Error("InvalidRequest", "Give the ACL either in x-amz-acl or in the body.");
   const acl = named ?? cannedOf(parseXml(body, "AccessControlPolicy"));
@@ -98,22 +99,22 @@ async function requestedAcl(call: S3Call): Promise<Acl> {
   return acl;
 }
 
-export async function putBucketAcl(call: S3Call): Promise<S3Response> {
-  const acl = await requestedAcl(call);
+export function* putBucketAcl(call: S3Call): Task<S3Response> {
+  const acl = yield* requestedAcl(call);
   const { inBucket, bucket } = call;
   const keepsObjectsPublic = bucket.isPublic && acl.startsWith("public-");
   if (!keepsObjectsPublic)
-    await call.commit({ kind: "set-bucket", ...inBucket, versioning: null, isPublic: false });
+    yield* call.commit({ kind: "set-bucket", ...inBucket, versioning: null, isPublic: false });
   const isImplied = acl === (keepsObjectsPublic ? "public-read" : "private");
   const json = isImplied ? null : JSON.stringify(acl);
-  await call.commit({ kind: "configure", ...inBucket, name: "acl", json });
+  yield* call.commit({ kind: "configure", ...inBucket, name: "acl", json });
   return ok();
 }
 
-export async function putObjectAcl(call: S3Call): Promise<S3Response> {
+export function* putObjectAcl(call: S3Call): Task<S3Response> {
   const { inBucket, bucket, key, query } = call;
   const versionId = checkVersionId(query.get("versionId"));
-  const acl = storedAcl(bucket, await requestedAcl(call));
-  await call.commit({ kind: "set-acl", ...inBucket, key, versionId, acl, ifStamp: null });
+  const acl = storedAcl(bucket, yield* requestedAcl(call));
+  yield* call.commit({ kind: "set-acl", ...inBucket, key, versionId, acl, ifStamp: null });
   return ok();
 }

@@ -2,7 +2,7 @@
  * Resolves the condition keys of a bucket policy to their values for one request.
  */
 
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { presentMsIfKnown } from "../../chunks/clock.ts";
 import type { NameValues } from "../../metadata/schema.ts";
 import type { Condition, ConditionKey } from "../../policy/conditions.ts";
@@ -58,14 +58,14 @@ export function policyNeedsTime(call: S3Call, name: string): boolean {
 }
 
 /** Fetches the cluster's agreed time. If that fails, only requests that are subject to a time condition fail. */
-export async function fetchAgreedTime(call: S3Call): Promise<void> {
+export function* fetchAgreedTime(call: S3Call): Task {
   const { clock } = call.services.table;
-  call.agreedMs = clock.polledMs() ?? (await toPromise(presentMsIfKnown(clock)));
+  call.agreedMs = clock.polledMs() ?? (yield* presentMsIfKnown(clock));
 }
 
 /** Returns the time to check a presigned URL's or form's expiry against: the cluster's, or else this node's. */
-export async function timeForExpiry(call: S3Call): Promise<number> {
-  await fetchAgreedTime(call);
+export function* timeForExpiry(call: S3Call): Task<number> {
+  yield* fetchAgreedTime(call);
   return call.agreedMs ?? call.nowMs;
 }
 

@@ -3,7 +3,7 @@
  */
 
 import { tryFromUtf8 } from "../../../base/bytes.ts";
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import { POLICY_BYTES_MAX, rowKeys } from "../../metadata/schema.ts";
 import { hasClassCondition } from "../../policy/conditions.ts";
@@ -46,13 +46,13 @@ export function getPolicy(call: S3Call): S3Response {
   return { status: 200, headers: { "content-type": "application/json" }, body };
 }
 
-export async function putPolicy(call: S3Call): Promise<S3Response> {
-  const body = await call.payload(POLICY_BYTES_MAX).bytes();
+export function* putPolicy(call: S3Call): Task<S3Response> {
+  const body = yield* call.payload(POLICY_BYTES_MAX).bytes();
   const text = tryFromUtf8(body);
   if (text === null) throw new S3Error("MalformedPolicy", "The policy is not UTF-8.");
   const policy = parsePolicy(text, call.bucketName);
   const { upgrader } = call.services.table;
-  if (hasClassCondition(policy) && !(await toPromise(upgrader.allows(ACCESS_FORMAT))))
+  if (hasClassCondition(policy) && !(yield* upgrader.allows(ACCESS_FORMAT)))
     throw new S3Error(
       "MalformedPolicy",
       "The condition key s3:x-amz-storage-class needs a finalized upgrade: run cairn node finalize.",
@@ -75,7 +75,7 @@ export async function putPolicy(call: S3Call): Promise<S3Response> {
   )
     throw new S3Error("AccessDenied", "The bucket blocks public policies.");
   const json = JSON.stringify(text);
-  await call.commit({ kind: "configure", ...call.inBucket, name: "policy", json });
+  yield* call.commit({ kind: "configure", ...call.inBucket, name: "policy", json });
   if (unknown.length === 0) return NO_CONTENT();
   const listed = unknown.slice(0, UNKNOWN_KEYS_LISTED).map(uriEncode).join(", ");
   return { ...NO_CONTENT(), headers: { [UNKNOWN_KEYS_HEADER]: listed } };
@@ -101,10 +101,10 @@ export function getPublicAccessBlock(call: SettingCall): S3Response {
   return xmlResponse("PublicAccessBlockConfiguration", ...flags);
 }
 
-export async function putPublicAccessBlock(call: S3Call): Promise<S3Response> {
-  const root = await call.xml("PublicAccessBlockConfiguration");
+export function* putPublicAccessBlock(call: S3Call): Task<S3Response> {
+  const root = yield* call.xml("PublicAccessBlockConfiguration");
   const json = JSON.stringify(ACCESS_BLOCKS.filter((name) => root.flag(name) === true));
-  await call.commit({ kind: "configure", ...call.inBucket, name: "publicAccessBlock", json });
+  yield* call.commit({ kind: "configure", ...call.inBucket, name: "publicAccessBlock", json });
   return ok();
 }
 
@@ -114,14 +114,14 @@ export function getOwnership(call: SettingCall): S3Response {
   return xmlResponse("OwnershipControls", element("Rule", leaf("ObjectOwnership", ownership)));
 }
 
-export async function putOwnership(call: S3Call): Promise<S3Response> {
-  const rule = (await call.xml("OwnershipControls")).child("Rule");
+export function* putOwnership(call: S3Call): Task<S3Response> {
+  const rule = (yield* call.xml("OwnershipControls")).child("Rule");
   if (rule === null) throw malformedXml("OwnershipControls has no Rule.");
   const ownership = checkOwnership(rule.required("ObjectOwnership"));
   const acl = call.read((rows) => keptAcl(rows, call.bucket, bucketAclOf(rows, call.bucket)));
   if (ownership === ACLS_OFF && acl !== "private")
     throw new S3Error("InvalidBucketAclWithObjectOwnership");
   const json = JSON.stringify(ownership);
-  await call.commit({ kind: "configure", ...call.inBucket, name: "ownership", json });
+  yield* call.commit({ kind: "configure", ...call.inBucket, name: "ownership", json });
   return ok();
 }

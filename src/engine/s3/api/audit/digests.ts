@@ -1,7 +1,9 @@
 /**
  * Hashes data that was stored before its bucket was audited, or that a copy shares with its source.
  */
+
 import { fromUtf8 } from "../../../base/bytes.ts";
+import type { Task } from "../../../host/task.ts";
 import type { LocatedVersion } from "../../chunks/transfer/reader.ts";
 import { parseRecord } from "../../metadata/audit/record.ts";
 import { RAW_CODEC, type S3Rows } from "../../metadata/rows.ts";
@@ -23,17 +25,13 @@ const hashOf = (
   services: S3Services,
   { plan, open }: ObjectRead,
   sizes: readonly number[],
-): Promise<Digest[]> =>
-  plan === null ? hashStream(open(), sizes) : services.lanes.hash(plan, sizes);
+): Task<Digest[]> => (plan === null ? hashStream(open(), sizes) : services.lanes.hash(plan, sizes));
 
 /** Reads and hashes a version's data, which must not be under a customer key. */
-export async function hashVersion(
-  services: S3Services,
-  located: LocatedVersion,
-): Promise<Digest[]> {
+export function* hashVersion(services: S3Services, located: LocatedVersion): Task<Digest[]> {
   const { version, parts } = located;
   const key = version.encryption && openDataKey(services.keyring, version.encryption);
-  return hashOf(
+  return yield* hashOf(
     services,
     prepareRead(services, located, { from: 0, to: version.size }, key),
     Array.from(parts ?? [], ({ size }) => size),
@@ -56,33 +54,33 @@ function recordedDigests(
 }
 
 /** Returns the audit digests for a copy of `source`, in bucket `name`. Null if the target is not audited. */
-export async function digestsOfCopy(
+export function* digestsOfCopy(
   call: S3Call,
   name: string,
   source: LocatedVersion,
-): Promise<readonly Digest[] | null> {
+): Task<readonly Digest[] | null> {
   const { version } = source;
   if (call.audit() === null) return null;
   if (version.encryption?.isCustomer === true) return [];
   const known = call.services.table.deps.read((rows) => recordedDigests(rows, name, version));
   if (known !== null) return known;
   if (version.size > BODY_BYTES_MAX) throw new S3Error("InvalidRequest", REWRITE_TOO_LARGE);
-  return hashVersion(call.services, source);
+  return yield* hashVersion(call.services, source);
 }
 
 /** Returns the parts' digests. Each is in the part's row, unless the part was uploaded before the audit began. */
-export async function digestsOfParts(
+export function* digestsOfParts(
   services: S3Services,
   { encryption }: Upload,
   parts: readonly (S3Part & { readonly digests?: readonly Digest[] | null })[],
-): Promise<Digest[]> {
+): Task<Digest[]> {
   if (encryption?.isCustomer === true) return [];
   const key = encryption && openDataKey(services.keyring, encryption);
   const all: Digest[] = [];
   for (const part of parts)
     all.push(
       ...(part.digests ??
-        (await hashOf(
+        (yield* hashOf(
           services,
           prepareChunksRead(services, [part], { from: 0, to: part.size }, key),
           [],

@@ -4,7 +4,7 @@
  */
 import { fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
 import { sleep } from "../../../host/host.ts";
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { leafHash } from "../../../log/format/merkle.ts";
 import { objectProofText } from "../../audit/proof.ts";
 import { signedLeafOf } from "../../audit/relay.ts";
@@ -52,14 +52,14 @@ const partsTextOf = (rows: S3Rows, bucket: number, seq: number): string =>
   partsText(rows.get(rowKeys.recordParts(bucket, seq), digestsRow)?.digests ?? []);
 
 /** Starts auditing a bucket. It is idempotent. */
-export async function putAudit(call: S3Call): Promise<S3Response> {
+export function* putAudit(call: S3Call): Task<S3Response> {
   if (call.query.has("replaces"))
     throw new S3Error(
       "AccessDenied",
       "Only the admin token can begin an audit again: run `cairn s3 bucket audit BUCKET --restart` of this release.",
     );
   if (call.audit() === null)
-    await call.commit({
+    yield* call.commit({
       kind: "audit-start",
       ...call.inBucket,
       ...newAuditKey(call.services),
@@ -97,7 +97,7 @@ export function getAudit(call: S3Call): S3Response {
 const notYet = (message: string): S3Error =>
   new S3Error("ServiceUnavailable", message, { headers: { "retry-after": "1" } });
 
-export async function getProof(call: S3Call): Promise<S3Response> {
+export function* getProof(call: S3Call): Task<S3Response> {
   const { services, bucket, caller } = call;
   // Anonymous callers need an explicit Allow, since the proof reveals the writer's access key.
   const permissions = new Permissions(call);
@@ -120,11 +120,11 @@ export async function getProof(call: S3Call): Promise<S3Response> {
   requireRecordAccess(permissions, [utf8(record)]);
   const { deps } = services.table;
   for (const untilMs = deps.monotonicMs() + PROOF_WAIT_MS; deps.monotonicMs() < untilMs;) {
-    const { proof } = await toPromise(services.log.find([leafHash(leaf)], true));
+    const { proof } = yield* services.log.find([leafHash(leaf)], true);
     if (proof !== "")
       return textResponse(objectProofText({ record, parts, leaf: fromUtf8(leaf), proof }));
     call.checkMayCommit();
-    await toPromise(sleep(deps, PROOF_POLL_MS, "proof"));
+    yield* sleep(deps, PROOF_POLL_MS, "proof");
   }
   services.log.rotateNodes();
   throw notYet(

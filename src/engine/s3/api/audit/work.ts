@@ -1,7 +1,7 @@
 /**
  * Gives the background work of audited buckets the keys that only a gateway has.
  */
-import { type Future, futureOf } from "../../../host/task.ts";
+import type { Future } from "../../../host/task.ts";
 import { startAuditWork } from "../../audit/work.ts";
 import type { S3Services } from "../call.ts";
 import { hashVersion } from "./digests.ts";
@@ -12,7 +12,5 @@ export const startAudits = (services: S3Services): Future<void>[] =>
     services.table,
     services.log,
     (audit) => openAuditSeed(services, audit),
-    function* (located) {
-      return yield* futureOf(hashVersion(services, located));
-    },
+    (located) => hashVersion(services, located),
   );

@@ -2,6 +2,7 @@
  * Establishes who sends a request: it finds the key that the signature names, verifies the signature,
  * and checks that the key has not expired.
  */
+import type { Task } from "../../../host/task.ts";
 import { rowKeys } from "../../metadata/schema.ts";
 import { isAccessKey } from "../../policy/keys.ts";
 import { S3Error } from "../../protocol/errors.ts";
@@ -81,7 +82,7 @@ export const canExpire = ({ caller }: S3Call): boolean =>
   (caller.key?.identity?.expiresMs ?? caller.key?.ownerExpiresMs) !== undefined;
 
 /** Throws if the caller's key has expired by the voters' time. */
-export async function refuseExpiredKey(call: S3Call): Promise<void> {
+export function* refuseExpiredKey(call: S3Call): Task {
   if (call.caller.key !== null && canExpire(call))
-    checkKeyExpiry(call.caller.key, await timeForExpiry(call));
+    checkKeyExpiry(call.caller.key, yield* timeForExpiry(call));
 }

@@ -4,7 +4,7 @@
  */
 
 import { lenientText } from "../../../base/bytes.ts";
-import { toPromise } from "../../../host/task.ts";
+import { type Task, taskOf } from "../../../host/task.ts";
 import { readBarrier } from "../../chunks/deps.ts";
 import { authorOf, SESSION_SECONDS } from "../../metadata/issuers.ts";
 import { INLINE_POLICY_BYTES_MAX, keyRow, rowKeys } from "../../metadata/schema.ts";
@@ -77,28 +77,24 @@ const keyElements = (issued: TemporaryKey, arn: string): string[] => [
   ),
 ];
 
-export async function answerSts(
-  call: S3Call,
-  target: RequestTarget,
-  signIn: SignIn,
-): Promise<S3Response> {
-  const body = await call.payload(BODY_BYTES_MAX).bytes();
+export function* answerSts(call: S3Call, target: RequestTarget, signIn: SignIn): Task<S3Response> {
+  const body = yield* call.payload(BODY_BYTES_MAX).bytes();
   const form = new Map([...target.query, ...new URLSearchParams(lenientText(body))]);
   const ofConsole = call.request.isFromConsole && signIn.answerConsole(call, form);
-  if (ofConsole) return jsonResponse(await ofConsole);
+  if (ofConsole) return jsonResponse(yield* taskOf(ofConsole));
   const action = form.get("Action");
   if (action !== "AssumeRole" && action !== "AssumeRoleWithWebIdentity")
     throw notImplemented("Any action of STS other than AssumeRole and AssumeRoleWithWebIdentity");
   const elements =
     action === "AssumeRole"
-      ? await assumeRole(call, target, form, body)
-      : await assumeWithToken(call, form, signIn);
+      ? yield* assumeRole(call, target, form, body)
+      : yield* assumeWithToken(call, form, signIn);
   const metadata = element("ResponseMetadata", leaf("RequestId", call.id));
   return stsResponse(200, `${action}Response`, element(`${action}Result`, ...elements), metadata);
 }
 
-async function assumeWithToken(call: S3Call, form: Form, signIn: SignIn): Promise<string[]> {
-  const { issuer, claims, ...issued } = await signIn.assume(call, form, termsIn(form));
+function* assumeWithToken(call: S3Call, form: Form, signIn: SignIn): Task<string[]> {
+  const { issuer, claims, ...issued } = yield* taskOf(signIn.assume(call, form, termsIn(form)));
   return [
     leaf("SubjectFromWebIdentityToken", claims.sub),
     leaf("Audience", issuer.audience),
@@ -107,17 +103,17 @@ async function assumeWithToken(call: S3Call, form: Form, signIn: SignIn): Promis
   ];
 }
 
-async function assumeRole(
+function* assumeRole(
   call: S3Call,
   target: RequestTarget,
   form: Form,
   body: Uint8Array,
-): Promise<string[]> {
+): Task<string[]> {
   const { services, request } = call;
   const { deps, clock } = services.table;
   const claim = parseStsSignature(request, body, call.nowMs);
-  await toPromise(readBarrier(deps));
-  await fetchAgreedTime(call);
+  yield* readBarrier(deps);
+  yield* fetchAgreedTime(call);
   authenticate(call, target, claim);
   const { key } = call.caller;
   const row = key && deps.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
@@ -125,7 +121,7 @@ async function assumeRole(
     throw new S3Error("AccessDenied", "A service account or a temporary key cannot assume a role.");
   if (accountEffect(call, "sts:AssumeRole") === "deny") throw new S3Error("AccessDenied");
   const { seconds, inlinePolicy: policy } = termsIn(form);
-  const nowMs = call.agreedMs ?? (await toPromise(clock.presentMs()));
+  const nowMs = call.agreedMs ?? (yield* clock.presentMs());
   const expiresMs = (Math.floor(nowMs / 1_000) + (seconds ?? SESSION_SECONDS.usual)) * 1_000;
   const [parent, generation] = [key.accessKey, row?.identity?.generation ?? 0];
   const issued = issueSession(services, key, { parent, generation, expiresMs, policy });

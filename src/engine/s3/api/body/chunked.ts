@@ -4,6 +4,7 @@
  * signature is checked, so the caller must commit nothing until `read` has returned null.
  */
 
+import type { Task } from "../../../host/task.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import type { ChunkSigning, Signer } from "../../protocol/plans.ts";
 import { chainedSignature, isSameSignature, sha256Hex } from "../../protocol/sigv4.ts";
@@ -19,38 +20,38 @@ const malformed = (detail: string): S3Error =>
 export class ChunkedBody {
   /** The trailing headers, which are complete once `read` has returned null. */
   readonly trailers = new Map<string, string>();
-  private readonly source: () => Promise<Uint8Array | null>;
+  private readonly source: () => Task<Uint8Array | null>;
   private readonly signer: Signer | null;
   private previous: string;
   private buffered: Uint8Array = new Uint8Array(0);
   private chunk: { left: number; signature: string; hash: Bun.CryptoHasher | null } | null = null;
 
-  constructor(source: () => Promise<Uint8Array | null>, signing: ChunkSigning | null) {
+  constructor(source: () => Task<Uint8Array | null>, signing: ChunkSigning | null) {
     this.source = source;
     this.signer = signing?.signer ?? null;
     this.previous = signing?.seed ?? "";
   }
 
-  async read(): Promise<Uint8Array | null> {
+  *read(): Task<Uint8Array | null> {
     if (this.chunk?.left === 0) {
-      if ((await this.requiredLine()) !== "") throw malformed("a chunk is longer than its size");
+      if ((yield* this.requiredLine()) !== "") throw malformed("a chunk is longer than its size");
       this.endChunk();
     }
     if (this.chunk === null) {
       const [, size, signature = ""] =
         /^([0-9a-fA-F]{1,10})(?:;chunk-signature=([0-9a-f]{64}))?$/.exec(
-          await this.requiredLine(),
+          yield* this.requiredLine(),
         ) ?? [];
       if (size === undefined) throw malformed("a chunk has no valid size line");
       const hash = this.signer === null ? null : new Bun.CryptoHasher("sha256");
       this.chunk = { left: Number.parseInt(size, 16), signature, hash };
       if (this.chunk.left === 0) {
         this.endChunk();
-        await this.readTrailers();
+        yield* this.readTrailers();
         return null;
       }
     }
-    if (!(await this.fill())) throw new S3Error("IncompleteBody");
+    if (!(yield* this.fill())) throw new S3Error("IncompleteBody");
     const data = this.buffered.subarray(0, this.chunk.left);
     this.buffered = this.buffered.subarray(data.length);
     this.chunk.left -= data.length;
@@ -71,9 +72,9 @@ export class ChunkedBody {
     this.previous = signature;
   }
 
-  private async readTrailers(): Promise<void> {
+  private *readTrailers(): Task {
     let [signed, signature] = ["", ""];
-    for (let count = 0, line = await this.line(); line !== null; line = await this.line()) {
+    for (let count = 0, line = yield* this.line(); line !== null; line = yield* this.line()) {
       if (++count > TRAILER_LINES_MAX) throw new S3Error("MalformedTrailerError");
       if (line === "") continue;
       const colon = line.indexOf(":");
@@ -89,25 +90,25 @@ export class ChunkedBody {
   }
 
   /** Reads until some bytes are buffered. Returns false at the end of the body. */
-  private async fill(): Promise<boolean> {
+  private *fill(): Task<boolean> {
     while (this.buffered.length === 0) {
-      const piece = await this.source();
+      const piece = yield* this.source();
       if (piece === null) return false;
       this.buffered = piece;
     }
     return true;
   }
 
-  private async requiredLine(): Promise<string> {
-    const line = await this.line();
+  private *requiredLine(): Task<string> {
+    const line = yield* this.line();
     if (line === null) throw new S3Error("IncompleteBody");
     return line;
   }
 
   /** Reads a line, or returns null if the body ends before it begins. */
-  private async line(): Promise<string | null> {
+  private *line(): Task<string | null> {
     let text = "";
-    while (await this.fill()) {
+    while (yield* this.fill()) {
       const end = this.buffered.indexOf(LF);
       const length = end < 0 ? this.buffered.length : end;
       if (text.length + length > LINE_BYTES_MAX) throw malformed("a line is too long");

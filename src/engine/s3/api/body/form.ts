@@ -4,6 +4,7 @@
  */
 
 import { concatBytes, fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
+import type { Task } from "../../../host/task.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import type { FormFileChecks } from "../../protocol/plans.ts";
 import { type BodyRequest, type BodySource, pipeAndHash } from "./payload.ts";
@@ -59,10 +60,10 @@ export class MultipartForm {
   }
 
   /** Reads up to the first byte of the file. */
-  async readFields(): Promise<void> {
-    await this.textUntil(this.delimiter);
-    while ((await this.peek(2)) !== "--") {
-      const head = await this.textUntil(BLANK_LINE);
+  *readFields(): Task {
+    yield* this.textUntil(this.delimiter);
+    while ((yield* this.peek(2)) !== "--") {
+      const head = yield* this.textUntil(BLANK_LINE);
       const name = parameterIn(head, "name")?.toLowerCase();
       if (name === undefined || this.fields.has(name)) throw new S3Error("MalformedPOSTRequest");
       if (name === "file") {
@@ -70,7 +71,7 @@ export class MultipartForm {
         this.fileType = /^content-type:(.*)/im.exec(head)?.[1]?.trim() ?? "";
         return;
       }
-      this.fields.set(name, await this.textUntil(this.delimiter));
+      this.fields.set(name, yield* this.textUntil(this.delimiter));
     }
     throw new S3Error("InvalidArgument", "The form has no field named file.");
   }
@@ -81,11 +82,11 @@ export class MultipartForm {
   }
 
   /** The next piece of the file, or null at its end. */
-  readFile(): Promise<Uint8Array | null> {
+  nextOfFile(): Task<Uint8Array | null> {
     return this.pieceUntil(this.delimiter);
   }
 
-  private async pieceUntil(end: Uint8Array): Promise<Uint8Array | null> {
+  private *pieceUntil(end: Uint8Array): Task<Uint8Array | null> {
     if (this.isAtDelimiter) {
       this.isAtDelimiter = false;
       return null;
@@ -100,13 +101,13 @@ export class MultipartForm {
         this.buffered = buffered.subarray(at < 0 ? length : at + end.length);
         return buffered.subarray(0, length);
       }
-      await this.fill();
+      yield* this.fill();
     }
   }
 
-  private async textUntil(end: Uint8Array): Promise<string> {
+  private *textUntil(end: Uint8Array): Task<string> {
     const pieces: Uint8Array[] = [];
-    for (let piece = await this.pieceUntil(end); piece; piece = await this.pieceUntil(end)) {
+    for (let piece = yield* this.pieceUntil(end); piece; piece = yield* this.pieceUntil(end)) {
       this.fieldBytes += piece.length;
       if (this.fieldBytes > FIELDS_BYTES_MAX) throw new S3Error("MaxMessageLengthExceeded");
       pieces.push(piece);
@@ -118,13 +119,13 @@ export class MultipartForm {
     }
   }
 
-  private async peek(length: number): Promise<string> {
-    while (this.buffered.length < length) await this.fill();
+  private *peek(length: number): Task<string> {
+    while (this.buffered.length < length) yield* this.fill();
     return String.fromCharCode(...this.buffered.subarray(0, length));
   }
 
-  private async fill(): Promise<void> {
-    const piece = await this.request.read(this.offset);
+  private *fill(): Task {
+    const piece = yield* this.request.read(this.offset);
     if (piece === null) throw new S3Error("MalformedPOSTRequest");
     this.offset += piece.length;
     this.buffered = concatBytes(this.buffered, piece);
@@ -138,8 +139,8 @@ export function formFileSource(form: MultipartForm, checks: FormFileChecks): Bod
     algorithm: checksum?.algorithm ?? null,
     length: null,
     plan: () => ({ kind: "form", ...form.rest(), checks }),
-    async pipe(sink, algorithm) {
-      const digested = await pipeAndHash(() => form.readFile(), sink, algorithm, max);
+    *pipe(sink, algorithm) {
+      const digested = yield* pipeAndHash(() => form.nextOfFile(), sink, algorithm, max);
       if (digested.size < min) throw new S3Error("EntityTooSmall");
       const md5 = Uint8Array.fromHex(digested.etag).toBase64();
       const isWrong = checksum !== null && checksum.value !== digested.checksum.value;

@@ -4,7 +4,7 @@
  * slices.
  */
 import { sleep } from "../../../host/host.ts";
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { DELETE_COUNT_MAX } from "../../../wire/s3-messages.ts";
 import { PART_COUNT_MAX } from "../../metadata/schema.ts";
 import { ALGORITHM_NAMES } from "../../protocol/checksums.ts";
@@ -57,15 +57,15 @@ export function parseListInWorker(root: XmlListRoot, body: Uint8Array): XmlList 
   return root === "Delete" ? list : JSON.stringify(list);
 }
 
-export async function readLongList(call: S3Call, root: XmlListRoot): Promise<XmlList> {
-  const body = await call.payload(LONG_XML_BYTES_MAX, root === "Delete").bytes();
+export function* readLongList(call: S3Call, root: XmlListRoot): Task<XmlList> {
+  const body = yield* call.payload(LONG_XML_BYTES_MAX, root === "Delete").bytes();
   if (body.length <= SHORT_BYTES) return parseList(root, body);
-  const json = await call.services.lanes.parseList(root, body);
+  const json = yield* call.services.lanes.parseList(root, body);
   if (typeof json !== "string") return json;
   if (json.length <= LONG_JSON_LENGTH) return JSON.parse(json);
-  await yieldToLoop(call);
+  yield* yieldToLoop(call);
   const list = JSON.parse(json);
-  await yieldToLoop(call);
+  yield* yieldToLoop(call);
   return list;
 }
 
@@ -75,16 +75,15 @@ export function requiredField(item: XmlListItem, itemName: string, name: string)
   return text;
 }
 
-export const yieldToLoop = ({ services }: S3Call): Promise<void> =>
-  toPromise(sleep(services.table.deps, 1, "parts"));
+export const yieldToLoop = ({ services }: S3Call): Task => sleep(services.table.deps, 1, "parts");
 
 /** Runs `work` on slices of the items and joins the results. Other work runs between slices. */
-export async function mapInSlices<T, Result>(
+export function* mapInSlices<T, Result>(
   call: S3Call,
   items: Iterable<T>,
   work: (slice: readonly T[]) => readonly Result[],
   keyOf?: (item: T) => string | undefined,
-): Promise<Result[]> {
+): Task<Result[]> {
   const results: Result[] = [];
   const slice: T[] = [];
   let count = 0;
@@ -94,7 +93,7 @@ export async function mapInSlices<T, Result>(
     if (count < SLICE_COUNT) continue;
     count = 0;
     results.push(...work(slice.splice(0)));
-    await yieldToLoop(call);
+    yield* yieldToLoop(call);
   }
   return slice.length === 0 ? results : results.concat(work(slice));
 }

@@ -5,6 +5,7 @@
  */
 
 import { fromBase64, joinBytes } from "../../../base/bytes.ts";
+import { immediateTask, type Task } from "../../../host/task.ts";
 import {
   type Algorithm,
   algorithmIn,
@@ -29,7 +30,7 @@ const STREAMING_FORMS = new Map([
   ["STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER", { isSigned: true }],
 ]);
 
-export type Sink = (data: Uint8Array) => Promise<void> | void;
+export type Sink = (data: Uint8Array) => Task;
 /** Object data on its way in: a request body, a form's file, or the source of a copy. */
 export type BodySource = {
   /** The algorithm of the checksum that came with the data. */
@@ -38,25 +39,25 @@ export type BodySource = {
   readonly length: number | null;
   /** Describes the source for a worker thread to read. Null if the data is small: the caller then uses `pipe`. */
   plan(): SourcePlan | null;
-  pipe(sink: Sink, algorithm: Algorithm): Promise<BodyDigests>;
+  pipe(sink: Sink, algorithm: Algorithm): Task<BodyDigests>;
 };
 
 /** Passes data to a sink, and computes its MD5 and checksum. */
-export async function pipeAndHash(
-  read: () => Promise<Uint8Array | null>,
+export function* pipeAndHash(
+  read: () => Task<Uint8Array | null>,
   sink: Sink,
   algorithm: Algorithm,
   bytesMax: number,
-): Promise<BodyDigests> {
+): Task<BodyDigests> {
   const md5 = new Bun.CryptoHasher("md5");
   const hasher = hasherOf(algorithm);
   let size = 0;
-  for (let data = await read(); data !== null; data = await read()) {
+  for (let data = yield* read(); data !== null; data = yield* read()) {
     size += data.length;
     if (size > bytesMax) throw new S3Error("EntityTooLarge");
     md5.update(data);
     hasher.update(data);
-    await sink(data);
+    yield* sink(data);
   }
   const checksum = { algorithm, value: hasher.digest().toBase64() };
   return { size, etag: md5.digest("hex"), checksum };
@@ -117,15 +118,16 @@ export class Payload implements BodySource {
     return isSmallBody(length) ? null : { kind: "body", headers: request.headers, options };
   }
 
-  async pipe(sink: Sink, algorithm: Algorithm): Promise<BodyDigests> {
+  *pipe(sink: Sink, algorithm: Algorithm): Task<BodyDigests> {
     const { chunked, length } = this;
     if ((length ?? 0) > this.bytesMax) throw new S3Error("EntityTooLarge");
     const sha256 = this.sha256 === null ? null : new Bun.CryptoHasher("sha256");
     // The stored checksum may be of another algorithm than the one that is verified.
     const other = this.algorithm && this.algorithm !== algorithm ? hasherOf(this.algorithm) : null;
     let readBytes = 0;
-    const read = async (): Promise<Uint8Array | null> => {
-      const data = await (chunked === null ? this.readRaw() : chunked.read());
+    const readDecoded = (): Task<Uint8Array | null> => chunked?.read() ?? this.readRaw();
+    function* read(): Task<Uint8Array | null> {
+      const data = yield* readDecoded();
       if (data !== null) {
         readBytes += data.length;
         if (readBytes > (length ?? readBytes)) throw new S3Error("IncompleteBody");
@@ -133,8 +135,8 @@ export class Payload implements BodySource {
         other?.update(data);
       }
       return data;
-    };
-    const digested = await pipeAndHash(read, sink, algorithm, this.bytesMax);
+    }
+    const digested = yield* pipeAndHash(read, sink, algorithm, this.bytesMax);
     if (length !== null && digested.size !== length) throw new S3Error("IncompleteBody");
     if (sha256 !== null && sha256.digest("hex") !== this.sha256)
       throw new S3Error("XAmzContentSHA256Mismatch");
@@ -145,10 +147,13 @@ export class Payload implements BodySource {
   }
 
   /** Reads and verifies the whole body, for requests that carry an XML or JSON document. */
-  async bytes(): Promise<Uint8Array> {
+  *bytes(): Task<Uint8Array> {
     const pieces: Uint8Array[] = [];
     try {
-      await this.pipe((data) => void pieces.push(data), this.algorithm ?? "CRC32");
+      yield* this.pipe(
+        (data) => immediateTask(() => void pieces.push(data)),
+        this.algorithm ?? "CRC32",
+      );
     } catch (error) {
       if (!(error instanceof S3Error) || error.code !== "EntityTooLarge") throw error;
       throw new S3Error("MaxMessageLengthExceeded");
@@ -156,8 +161,8 @@ export class Payload implements BodySource {
     return joinBytes(pieces);
   }
 
-  private async readRaw(): Promise<Uint8Array | null> {
-    const piece = await this.request.read(this.offset);
+  private *readRaw(): Task<Uint8Array | null> {
+    const piece = yield* this.request.read(this.offset);
     this.offset += piece?.length ?? 0;
     return piece;
   }

@@ -2,6 +2,7 @@
  * Operations on buckets: list, create, delete and versioning. A cluster has one owner.
  */
 
+import type { Task } from "../../../host/task.ts";
 import { nextRowKey } from "../../metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../../metadata/schema.ts";
 import { REGION } from "../../policy/keys.ts";
@@ -41,7 +42,7 @@ export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
  * Lists the buckets that the caller has any grant on or may list, unless their policies say otherwise. A long list
  * is read in slices, so it is not a consistent snapshot.
  */
-export async function listBuckets(call: S3Call): Promise<S3Response> {
+export function* listBuckets(call: S3Call): Task<S3Response> {
   const { query } = call;
   const countMax = Math.min(
     parseS3Count("max-buckets", query.get("max-buckets")) || BUCKETS_PAGE,
@@ -78,7 +79,7 @@ export async function listBuckets(call: S3Call): Promise<S3Response> {
       }
       return null;
     });
-    if (from !== null) await yieldToLoop(call);
+    if (from !== null) yield* yieldToLoop(call);
   }
   return xmlResponse(
     "ListAllMyBucketsResult",
@@ -89,7 +90,7 @@ export async function listBuckets(call: S3Call): Promise<S3Response> {
   );
 }
 
-export async function createBucket(call: S3Call): Promise<S3Response> {
+export function* createBucket(call: S3Call): Task<S3Response> {
   const { bucketName: bucket, headers, found } = call;
   if (!isBucketName(bucket)) throw new S3Error("InvalidBucketName");
   const asked = aclIn(headers) ?? "private";
@@ -101,7 +102,7 @@ export async function createBucket(call: S3Call): Promise<S3Response> {
     throw new S3Error("InvalidBucketAclWithObjectOwnership");
   const acl = ownership === null ? "private" : asked;
   const lock = flagIn(headers, LOCK_ENABLED_HEADER) ? { rule: null } : null;
-  const body = await call.payload(XML_BYTES_MAX).bytes();
+  const body = yield* call.payload(XML_BYTES_MAX).bytes();
   const tags = body.length === 0 ? null : parseXml(body, "CreateBucketConfiguration").child("Tags");
   const tagging = tags === null ? [] : bucketTagsIn(tags);
   // As in us-east-1, creating a bucket again succeeds, unless the request has a body or other settings.
@@ -122,7 +123,7 @@ export async function createBucket(call: S3Call): Promise<S3Response> {
   }).flatMap(([name, value]) => (value === null ? [] : { name, json: JSON.stringify(value) }));
   const response = { status: 200, headers: { location: `/${bucket}` } };
   if (isRepeat) return response;
-  await call.commit({
+  yield* call.commit({
     kind: "create-bucket",
     by: call.accessKey,
     bucket,
@@ -133,12 +134,12 @@ export async function createBucket(call: S3Call): Promise<S3Response> {
   return response;
 }
 
-export async function deleteBucket(call: S3Call): Promise<S3Response> {
+export function* deleteBucket(call: S3Call): Task<S3Response> {
   if (isForced(call)) {
     if (!mayForceDelete(call)) throw new S3Error("AccessDenied");
-    await deleteByForce(call);
+    yield* deleteByForce(call);
   }
-  await call.commit({ kind: "delete-bucket", ...call.inBucket });
+  yield* call.commit({ kind: "delete-bucket", ...call.inBucket });
   return NO_CONTENT();
 }
 
@@ -165,19 +166,18 @@ export const getAbsentSetting = (code: S3Code) => (): never => {
 export const getVersioning = ({ bucket }: S3Call): S3Response =>
   xmlResponse("VersioningConfiguration", leaf("Status", bucket.versioning || null));
 
-export async function putVersioning(call: S3Call): Promise<S3Response> {
-  const root = await call.xml("VersioningConfiguration");
+export function* putVersioning(call: S3Call): Task<S3Response> {
+  const root = yield* call.xml("VersioningConfiguration");
   if ((root.text("MfaDelete") || "Disabled") !== "Disabled") throw notImplemented("MFA delete");
   const versioning = root.required("Status");
   if (versioning !== "Enabled" && versioning !== "Suspended")
     throw malformedXml("Status must be Enabled or Suspended.");
-  await call.commit({ kind: "set-bucket", ...call.inBucket, versioning, isPublic: null });
+  yield* call.commit({ kind: "set-bucket", ...call.inBucket, versioning, isPublic: null });
   return ok();
 }
 
-export const deleteSetting =
-  (name: SettingName) =>
-  async (call: S3Call): Promise<S3Response> => {
-    await call.commit({ kind: "configure", ...call.inBucket, name, json: null });
+export const deleteSetting = (name: SettingName) =>
+  function* (call: S3Call): Task<S3Response> {
+    yield* call.commit({ kind: "configure", ...call.inBucket, name, json: null });
     return NO_CONTENT();
   };

@@ -2,6 +2,7 @@
  * Cross-origin resource sharing: a bucket's CORS rules, preflight requests, and the headers that a
  * matching rule adds to other responses. CORS grants no access; requests are authorised as usual.
  */
+import type { Task } from "../../../host/task.ts";
 import { settingOf } from "../../metadata/lifecycle.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import { parseS3Count, type S3Request, type S3Response } from "../../protocol/request.ts";
@@ -52,12 +53,12 @@ function ruleIn(rule: XmlElement): CorsRule {
   return { id: rule.text("ID"), origins, methods, headers, exposed, maxAgeS };
 }
 
-export async function putCors(call: S3Call): Promise<S3Response> {
-  const rules = (await call.xml("CORSConfiguration", CORS_BYTES_MAX)).all("CORSRule").map(ruleIn);
+export function* putCors(call: S3Call): Task<S3Response> {
+  const rules = (yield* call.xml("CORSConfiguration", CORS_BYTES_MAX)).all("CORSRule").map(ruleIn);
   if (rules.length === 0 || rules.length > RULES_MAX)
     throw malformedXml(`A CORS configuration has 1 to ${RULES_MAX} rules.`);
   const json = JSON.stringify(rules);
-  await call.commit({ kind: "configure", ...call.inBucket, name: "cors", json });
+  yield* call.commit({ kind: "configure", ...call.inBucket, name: "cors", json });
   return ok();
 }
 

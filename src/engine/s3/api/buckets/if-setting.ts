@@ -4,11 +4,8 @@
  */
 import { rowKeys, type SettingName } from "../../metadata/schema.ts";
 import { S3Error } from "../../protocol/errors.ts";
-import type { S3Response } from "../../protocol/request.ts";
-import { findBucket, type S3Call } from "../call.ts";
+import { findBucket, perform, type S3Call, type S3Operation } from "../call.ts";
 import { IF_SETTING_HEADER, NO_SETTING } from "./setting-json.ts";
-
-type Operation = (call: S3Call) => S3Response | Promise<S3Response>;
 
 /** The header's value for a setting that was read as `document`, or was absent. */
 export const settingDigestOf = (document: string | Uint8Array | null): string =>
@@ -21,10 +18,13 @@ export function isStale(call: S3Call, document: string | Uint8Array | null): boo
 }
 
 /** Adds the condition to `write`, an operation on the bucket's setting that `get` shows. */
-export const ifSetting =
-  (name: SettingName | "versioning", get: Operation, write: Operation): Operation =>
-  async (call) => {
-    if (!call.headers.has(IF_SETTING_HEADER)) return write(call);
+export const ifSetting = (
+  name: SettingName | "versioning",
+  get: S3Operation,
+  write: S3Operation,
+): S3Operation =>
+  function* (call) {
+    if (!call.headers.has(IF_SETTING_HEADER)) return yield* perform(write, call);
     const { bucket, bucketName } = call;
     const key =
       name === "versioning" ? rowKeys.bucket(bucketName) : rowKeys.setting(bucket.id, name);
@@ -35,10 +35,10 @@ export const ifSetting =
     if (call.found?.id !== bucket.id) throw new S3Error("NoSuchBucket");
     // A bucket has an ACL even if none is stored.
     const isAbsent = call.guard.digest === "" && name !== "acl";
-    if (isStale(call, isAbsent ? null : ((await get(call)).body ?? "")))
+    if (isStale(call, isAbsent ? null : ((yield* perform(get, call)).body ?? "")))
       throw new S3Error(
         "PreconditionFailed",
         "Somebody has changed this setting meanwhile. Read it, and edit it again.",
       );
-    return write(call);
+    return yield* perform(write, call);
   };

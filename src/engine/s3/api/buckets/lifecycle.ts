@@ -2,6 +2,7 @@
  * Get and put a bucket's lifecycle configuration. Rules may expire versions and abort uploads;
  * transitions between storage classes are refused. `s3/chunks/garbage/expiry.ts` applies the rules.
  */
+import type { Task } from "../../../host/task.ts";
 import { DAY_MS, type LifecycleRule, settingOf } from "../../metadata/lifecycle.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import { parseS3Count, type S3Response } from "../../protocol/request.ts";
@@ -91,8 +92,8 @@ function ruleIn(xml: XmlElement, at: number): StoredRule {
   return rule;
 }
 
-export async function putLifecycle(call: S3Call): Promise<S3Response> {
-  const rules = (await call.xml("LifecycleConfiguration")).all("Rule").map(ruleIn);
+export function* putLifecycle(call: S3Call): Task<S3Response> {
+  const rules = (yield* call.xml("LifecycleConfiguration")).all("Rule").map(ruleIn);
   if (rules.length === 0 || rules.length > RULES_MAX)
     throw malformedXml(`A lifecycle configuration has 1 to ${RULES_MAX} rules.`);
   if (new Set(rules.map(({ id }) => id)).size < rules.length)
@@ -101,7 +102,7 @@ export async function putLifecycle(call: S3Call): Promise<S3Response> {
   if (!MINIMUMS.some((each) => each === minimum))
     throw new S3Error("InvalidArgument", `${MINIMUM_HEADER} must be ${MINIMUMS.join(" or ")}.`);
   const json = JSON.stringify(rules.map((rule): StoredRule => ({ ...rule, minimum })));
-  await call.commit({ kind: "configure", ...call.inBucket, name: "lifecycle", json });
+  yield* call.commit({ kind: "configure", ...call.inBucket, name: "lifecycle", json });
   call.responseHeaders[MINIMUM_HEADER] = minimum;
   return ok();
 }

@@ -3,8 +3,10 @@
  * version of the metadata. A worker thread lists whatever exceeds the main thread's budget
  * (docs/design/lanes.md).
  */
+
 import { fromUtf8, utf8 } from "../../../base/bytes.ts";
-import { collectRead, type LargeRead } from "../../../paxos/services/large-read.ts";
+import type { Task } from "../../../host/task.ts";
+import type { LargeRead } from "../../../paxos/services/large-read.ts";
 import { FORMAT_KEY, parseUploadId, uploadIdOf } from "../../metadata/format.ts";
 import {
   type ListedObject,
@@ -143,7 +145,7 @@ function markerOfToken(token: string): string {
   }
 }
 
-export function listBucket(call: S3Call): S3Response | Promise<S3Response> {
+export function listBucket(call: S3Call): Task<S3Response> {
   const { query } = call;
   const type = query.get("list-type");
   if (type !== undefined && type !== "2") throw new S3Error("InvalidArgument", "Bad list-type.");
@@ -190,7 +192,7 @@ function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
   );
 }
 
-export function listBucketVersions(call: S3Call): S3Response | Promise<S3Response> {
+export function listBucketVersions(call: S3Call): Task<S3Response> {
   const marker = call.query.get("key-marker") ?? "";
   const idMarker = checkVersionId(call.query.get("version-id-marker") || null);
   if (idMarker !== null && marker === "")
@@ -227,7 +229,7 @@ function versionsXml(listing: Listing, page: WrittenPage<ListedVersion>): string
   );
 }
 
-export function listBucketUploads(call: S3Call): S3Response | Promise<S3Response> {
+export function listBucketUploads(call: S3Call): Task<S3Response> {
   const marker = call.query.get("key-marker") ?? "";
   const stamp = parseUploadId(call.query.get("upload-id-marker") ?? "");
   return respond(call, "uploads", queryOf(call, "max-uploads", marker, stamp));
@@ -357,10 +359,10 @@ export const READS = [pageRead];
  * Responds with a page that has each object's metadata. Only the main thread can authorise that, so the
  * page waits for its budget, is authorised again, and may be shorter than the client allows.
  */
-async function respondWithMetadata(call: S3Call, request: PageRequest): Promise<S3Response> {
+function* respondWithMetadata(call: S3Call, request: PageRequest): Task<S3Response> {
   const { kind, query } = request;
   const { listBudget } = call.services;
-  while (listBudget.isSpent) await yieldToLoop(call);
+  while (listBudget.isSpent) yield* yieldToLoop(call);
   const permissions = new Permissions(call);
   const action = kind === "versions" ? "ListBucketVersions" : "ListBucket";
   permissions.require({ action, key: call.query.get("prefix") });
@@ -374,17 +376,12 @@ async function respondWithMetadata(call: S3Call, request: PageRequest): Promise<
 }
 
 /** Responds with a listing page. Both threads read the metadata version on which the request was authorised. */
-function respond(
-  call: S3Call,
-  kind: PageRequest["kind"],
-  query: ListQuery,
-): S3Response | Promise<S3Response> {
+function* respond(call: S3Call, kind: PageRequest["kind"], query: ListQuery): Task<S3Response> {
   const request = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
   if (kind !== "uploads" && call.query.get("metadata") === "true")
-    return respondWithMetadata(call, request);
+    return yield* respondWithMetadata(call, request);
   const begun = call.read((rows) => beginPage(request, rows, call.services.listBudget));
-  if (typeof begun === "string") return documentResponse(begun);
-  return collectRead(call.services.large(pageRead, begun)).then(({ result }) =>
-    documentResponse(result),
+  return documentResponse(
+    typeof begun === "string" ? begun : yield* call.services.large(pageRead, begun),
   );
 }

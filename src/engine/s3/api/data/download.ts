@@ -3,7 +3,7 @@
  * no seat is free, it drops its block, and reads that again when the client has room.
  */
 import { sleep } from "../../../host/host.ts";
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import type { ReadPlan } from "../../protocol/plans.ts";
 import type { DataPath } from "./intake.ts";
 import { Outflow } from "./outflow.ts";
@@ -42,21 +42,22 @@ export class Download {
   }
 
   /** Waits for a place and reads the first piece, so that a lost object is an error and not a short body. */
-  async open(): Promise<void> {
-    await this.budget.proceed(this.transfer, 0, 0);
-    this.first = await this.outflow.next();
+  *open(): Task {
+    const placed = this.budget.proceed(this.transfer, 0, 0);
+    if (placed !== null) yield* placed;
+    this.first = yield* this.outflow.next();
   }
 
   /** Returns the next piece, or null after the last. The piece before it must have been sent. */
-  async next(): Promise<Uint8Array | null> {
+  *next(): Task<Uint8Array | null> {
     const placed = this.budget.proceed(this.transfer, this.lastBytes, 0);
-    if (placed !== null) await placed;
+    if (placed !== null) yield* placed;
     this.turnBytes += this.lastBytes;
     if (this.turnBytes >= TURN_BYTES) {
       this.turnBytes = 0;
-      await toPromise(sleep(this.path.mover.deps, 0, "download"));
+      yield* sleep(this.path.mover.deps, 0, "download");
     }
-    const piece = this.first ?? (await this.outflow.next());
+    const piece = this.first ?? (yield* this.outflow.next());
     this.first = null;
     this.lastBytes = piece?.length ?? 0;
     return piece;

@@ -3,9 +3,11 @@
  * or upload has a random data key. Its row holds that key sealed: with the client's key (SSE-C), which
  * is never stored, or with one that is derived from the cluster secret (SSE-S3).
  */
+
 import { createHmac } from "node:crypto";
 import { fromBase64 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
+import type { Task } from "../../../host/task.ts";
 import { settingOf } from "../../metadata/lifecycle.ts";
 import type { Encryption } from "../../metadata/schema.ts";
 import { DATA_KEY_CONTEXT, type Keyring } from "../../policy/keys.ts";
@@ -157,8 +159,8 @@ export function getBucketEncryption(call: SettingCall): S3Response {
   );
 }
 
-export async function putBucketEncryption(call: S3Call): Promise<S3Response> {
-  const [rule, ...others] = (await call.xml("ServerSideEncryptionConfiguration")).all("Rule");
+export function* putBucketEncryption(call: S3Call): Task<S3Response> {
+  const [rule, ...others] = (yield* call.xml("ServerSideEncryptionConfiguration")).all("Rule");
   const byDefault = rule?.child("ApplyServerSideEncryptionByDefault") ?? null;
   const blocks = rule?.child("BlockedEncryptionTypes") ?? null;
   if (rule === undefined || (byDefault ?? blocks) === null || others.length > 0)
@@ -176,7 +178,7 @@ export async function putBucketEncryption(call: S3Call): Promise<S3Response> {
     isBucketKeyEnabled: rule.text("BucketKeyEnabled") === "true",
     blocksCustomerKeys: blocked.includes("SSE-C"),
   };
-  await call.commit({
+  yield* call.commit({
     kind: "configure",
     ...call.inBucket,
     name: "encryption",

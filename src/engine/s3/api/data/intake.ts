@@ -5,7 +5,7 @@
 
 import { joinBytes } from "../../../base/bytes.ts";
 import { invariant } from "../../../base/invariant.ts";
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkWriter, NewChunk } from "../../chunks/transfer/writer.ts";
 import { PieceHasher } from "../../metadata/audit/record.ts";
@@ -36,7 +36,7 @@ export function checkStoredSize(
 export class BodyIngest {
   private readonly path: DataPath;
   private readonly plan: IngestPlan;
-  private readonly open: () => Promise<NewChunk>;
+  private readonly open: () => Task<NewChunk>;
   private readonly hasher: PieceHasher | null;
   private writer: ChunkWriter | null = null;
   private encryptor: Encryptor | null = null;
@@ -44,7 +44,7 @@ export class BodyIngest {
   private readonly held: Uint8Array[] = [];
   private inlineBytesLeft: number;
 
-  constructor(path: DataPath, plan: IngestPlan, open: () => Promise<NewChunk>) {
+  constructor(path: DataPath, plan: IngestPlan, open: () => Task<NewChunk>) {
     this.path = path;
     this.plan = plan;
     this.open = open;
@@ -53,18 +53,18 @@ export class BodyIngest {
   }
 
   /** Streams the source's data in, and returns once the source has verified it. */
-  async read(source: BodySource): Promise<BodyDigests> {
-    const digested = await source.pipe((data) => this.take(data), this.plan.algorithm);
-    if (this.encryptor !== null) await this.sendEncrypted(this.encryptor.flush());
+  *read(source: BodySource): Task<BodyDigests> {
+    const digested = yield* source.pipe((data) => this.take(data), this.plan.algorithm);
+    if (this.encryptor !== null) yield* this.sendEncrypted(this.encryptor.flush());
     return digested;
   }
 
   /** Completes the upload, and returns once its chunk is durable. */
-  async finish(digested: BodyDigests): Promise<IngestedBody> {
+  *finish(digested: BodyDigests): Task<IngestedBody> {
     const { held, plan, writer } = this;
     const plain = held.length === 0 ? null : joinBytes(held);
     const inline = plain && plan.key ? encryptInline(plan.key, plain, this.path.random) : plain;
-    const chunk = writer && (await toPromise(writer.finish()));
+    const chunk = writer && (yield* writer.finish());
     this.writer = null;
     return { ...digested, chunk, inline, digests: this.hasher?.finish() ?? [] };
   }
@@ -76,32 +76,32 @@ export class BodyIngest {
   }
 
   /** Takes a piece of the body, which its source may reuse afterwards. */
-  private async take(data: Uint8Array): Promise<void> {
+  private *take(data: Uint8Array): Task {
     const { held, plan, path } = this;
     this.hasher?.update(data);
     this.inlineBytesLeft -= data.length;
     if (data.length === 0) return;
     if (this.inlineBytesLeft >= 0) return void held.push(new Uint8Array(data));
     if (this.writer === null) {
-      this.writer = path.mover.openWriter(await this.open());
+      this.writer = path.mover.openWriter(yield* this.open());
       this.encryptor = plan.key && new Encryptor(plan.key, this.writer.id, path.random);
-      for (const piece of held.splice(0)) await this.store(piece);
+      for (const piece of held.splice(0)) yield* this.store(piece);
     }
-    await this.store(data);
+    yield* this.store(data);
   }
 
-  private store(data: Uint8Array): Promise<void> {
+  private store(data: Uint8Array): Task {
     return this.encryptor === null ? this.send(data) : this.sendEncrypted(this.encryptor.add(data));
   }
 
-  private async sendEncrypted(pieces: Iterable<Uint8Array>): Promise<void> {
+  private *sendEncrypted(pieces: Iterable<Uint8Array>): Task {
     for (const piece of pieces) {
-      await this.send(piece);
+      yield* this.send(piece);
     }
   }
 
-  private send(data: Uint8Array): Promise<void> {
+  private send(data: Uint8Array): Task {
     invariant(this.writer !== null, "a chunk is open before its data is sent");
-    return toPromise(this.writer.write(data));
+    return this.writer.write(data);
   }
 }

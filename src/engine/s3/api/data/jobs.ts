@@ -3,7 +3,7 @@
  * described by plain data, so none of an object's bytes pass through the main thread.
  */
 import { joinBytes } from "../../../base/bytes.ts";
-import { forEachTask, toPromise } from "../../../host/task.ts";
+import { forEachTask, immediateTask, type Task, taskOf } from "../../../host/task.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
@@ -29,7 +29,9 @@ const SEAT_BLOCKS = 1.5;
 const SHORT_UPLOAD_COPIES = 3;
 
 /** The client of an upload, in the thread that has its connection. */
-export type UploadClient = Pick<S3Request, "read" | "isGone"> & {
+export type UploadClient = Pick<S3Request, "isGone"> & {
+  /** Reads like a request does, but begins at once, so that `isAwaited` is known. */
+  read(offset: number): Promise<Uint8Array | null>;
   /** The length of the body with any framing, or null if it was not announced. */
   readonly bodyBytes: number | null;
   /** The bytes that have arrived and are not read yet. */
@@ -46,14 +48,14 @@ export type UploadClient = Pick<S3Request, "read" | "isGone"> & {
   refuse(error: S3Error): void;
 };
 
-export async function storeBody(
+export function* storeBody(
   path: DataPath,
   budget: TransitBudget,
   client: UploadClient,
   source: SourcePlan,
   plan: IngestPlan,
   chunk: NewChunk,
-): Promise<IngestedBody> {
+): Task<IngestedBody> {
   const { blockBytes } = path.mover.deps.settings;
   const size = source.kind === "object" ? null : client.bodyBytes;
   const shortBytes = blockBytes + SHORT_UPLOAD_COPIES * (size ?? Number.POSITIVE_INFINITY);
@@ -68,39 +70,41 @@ export async function storeBody(
   });
   using cleanUp = new DisposableStack();
   cleanUp.defer(() => budget.end(transfer));
-  await takeTurn(budget, transfer, client, 0, 0);
+  yield* takeTurn(budget, transfer, client, 0, 0);
   client.admitted();
   cleanUp.defer(path.transfers.begin());
-  const intake = new BodyIngest(path, plan, async () => chunk);
+  const intake = new BodyIngest(path, plan, () => immediateTask(() => chunk));
   cleanUp.defer(() => intake.abandon());
   if (source.kind === "object") {
     const outflow = cleanUp.use(new Outflow(path, source.read));
-    const next = async (): Promise<Uint8Array | null> => {
-      await budget.proceed(transfer, 0, blockBytes);
+    const next = function* (): Task<Uint8Array | null> {
+      const placed = budget.proceed(transfer, 0, blockBytes);
+      if (placed !== null) yield* placed;
       if (client.isGone()) throw new S3Error("RequestTimeout", "The client closed the connection.");
-      return outflow.next();
+      return yield* outflow.next();
     };
-    return await intake.finish(await intake.read(copyOf(next, source.bytesMax)));
+    return yield* intake.finish(yield* intake.read(copyOf(next, source.bytesMax)));
   }
   const request = { headers: source.headers, read: readerInTurns(budget, transfer, client) };
   const body =
     source.kind === "body"
       ? new Payload(request, source.options)
       : formFileSource(new MultipartForm(request, source), source.checks);
-  return await intake.finish(await intake.read(body));
+  return yield* intake.finish(yield* intake.read(body));
 }
 
 /** Waits until an upload may move data. Its client's further bytes stay in the kernel meanwhile. */
-function takeTurn(
+function* takeTurn(
   budget: TransitBudget,
   transfer: Transfer,
   client: UploadClient,
   movedBytes: number,
   heldBytes: number,
-): Promise<void> | null {
+): Task {
   const placed = budget.proceed(transfer, movedBytes, heldBytes);
-  if (placed !== null) client.hold();
-  return placed;
+  if (placed === null) return;
+  client.hold();
+  yield* placed;
 }
 
 /** Returns a reader of the client's body that gives a piece only while the upload has a place. */
@@ -110,14 +114,13 @@ function readerInTurns(
   client: UploadClient,
 ): S3Request["read"] {
   let piece: Uint8Array | null = null;
-  return async (offset) => {
+  return function* (offset) {
     if (piece !== null) client.recycle(piece);
     const reading = client.read(offset);
     if (client.isAwaited) budget.awaitClient(transfer);
-    piece = await reading;
+    piece = yield* taskOf(reading);
     const bytes = piece?.length ?? 0;
-    const placed = takeTurn(budget, transfer, client, bytes, bytes + client.unreadBytes);
-    if (placed !== null) await placed;
+    yield* takeTurn(budget, transfer, client, bytes, bytes + client.unreadBytes);
     return piece;
   };
 }
@@ -130,33 +133,28 @@ const copyOf = (next: PieceReader, bytesMax: number): BodySource => ({
 });
 
 /** Hashes a stream in pieces of these sizes, or as a whole if `sizes` is empty. */
-export async function hashStream(next: PieceReader, sizes: readonly number[]): Promise<Digest[]> {
+export function* hashStream(next: PieceReader, sizes: readonly number[]): Task<Digest[]> {
   const hasher = new PieceHasher(sizes);
-  for (let piece = await next(); piece !== null; piece = await next()) hasher.update(piece);
+  for (let piece = yield* next(); piece !== null; piece = yield* next()) hasher.update(piece);
   return hasher.finish();
 }
 
-export async function hashSpans(
+export function* hashSpans(
   path: DataPath,
   plan: ReadPlan,
   sizes: readonly number[],
-): Promise<Digest[]> {
+): Task<Digest[]> {
   using outflow = new Outflow(path, plan);
-  return await hashStream(outflow.next, sizes);
+  return yield* hashStream(() => outflow.next(), sizes);
 }
 
 /** Reads ranges of chunks into one buffer, without decrypting them. */
-export async function readRawSpans(
-  mover: ChunkMover,
-  spans: readonly ChunkSpan[],
-): Promise<Uint8Array> {
+export function* readRawSpans(mover: ChunkMover, spans: readonly ChunkSpan[]): Task<Uint8Array> {
   const reads = spans.map((span) => ({ span, pieces: [] as Uint8Array[] }));
-  await toPromise(
-    forEachTask(reads, SPAN_WIDTH, function* ({ span, pieces }) {
-      const reader = mover.openReader([span]);
-      for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())
-        pieces.push(piece);
-    }),
-  );
+  yield* forEachTask(reads, SPAN_WIDTH, function* ({ span, pieces }) {
+    const reader = mover.openReader([span]);
+    for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())
+      pieces.push(piece);
+  });
   return joinBytes(reads.flatMap(({ pieces }) => pieces));
 }

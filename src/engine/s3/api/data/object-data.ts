@@ -6,7 +6,7 @@
 import { joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { invariant } from "../../../base/invariant.ts";
-import { toPromise } from "../../../host/task.ts";
+import { immediateTask, type Task } from "../../../host/task.ts";
 import type { LocatedVersion } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { S3Command } from "../../metadata/commands.ts";
@@ -66,11 +66,11 @@ type Storing = {
 };
 
 /** Streams data to the chunk stores, and commits it only after the source has verified it. */
-export async function storeData(
+export function* storeData(
   call: S3Call,
   source: BodySource,
   { algorithm, dataKey, isPart, isReduced, command }: Storing,
-): Promise<StoredObject> {
+): Task<StoredObject> {
   const { services } = call;
   const { table, transfers } = services;
   const isCustomer = dataKey?.sealer.isCustomer === true;
@@ -84,7 +84,7 @@ export async function storeData(
   const pending = table.beginWrite();
   const length = source.length ?? 0;
   const expected = { size: dataKey === null ? length : sealedSizeOf(length), isReduced };
-  const open = (): Promise<NewChunk> => toPromise(pending.open(expected));
+  const open = (): Task<NewChunk> => pending.open(expected);
   const job = source.plan();
   const intake = new BodyIngest(services, plan, open);
   const end = transfers.begin();
@@ -92,12 +92,12 @@ export async function storeData(
   try {
     let taken: IngestedBody;
     if (job === null) {
-      const digested = await intake.read(source);
-      release = await transfers.takeShortUpload();
-      taken = await intake.finish(digested);
+      const digested = yield* intake.read(source);
+      release = yield* transfers.takeShortUpload();
+      taken = yield* intake.finish(digested);
     } else {
-      taken = await laneOf(call.request).store(job, plan, await open());
-      release = await transfers.takeCommit();
+      taken = yield* laneOf(call.request).store(job, plan, yield* open());
+      release = yield* transfers.takeCommit();
     }
     checkStoredSize(taken, dataKey !== null);
     const { chunk, inline, size } = taken;
@@ -116,7 +116,7 @@ export async function storeData(
       call.checkMayCommit();
       return command(data, summary);
     });
-    const done = call.checked(await toPromise(committing));
+    const done = call.checked(yield* committing);
     setEncryptionHeaders(call, dataKey?.sealer);
     return { ...summary, size, done };
   } finally {
@@ -154,7 +154,7 @@ export function prepareRead(
   if (!isInline(version)) return prepareChunksRead(services, parts ?? [version], { from, to }, key);
   if (inline === null) throw new EngineError("CHUNK_UNREADABLE", "the object's data is missing");
   const pieces = [(key === null ? inline : decryptInline(key, inline)).slice(from, to)];
-  return { plan: null, open: () => async () => pieces.pop() ?? null };
+  return { plan: null, open: () => () => immediateTask(() => pieces.pop() ?? null) };
 }
 
 /** Prepares to read a range of chunks that need not be an object yet. */
@@ -169,35 +169,31 @@ export function prepareChunksRead(
 }
 
 /** Returns a GET response's body: the bytes of a small read, or else a plan for a worker thread to stream. */
-export async function responseBodyOf(
+export function* responseBodyOf(
   call: S3Call,
   { plan, open }: ObjectRead,
-): Promise<Pick<S3Response, "body" | "download">> {
+): Task<Pick<S3Response, "body" | "download">> {
   if (plan !== null) return { download: plan };
   const end = call.services.transfers.begin();
   try {
     const next = open();
     const pieces: Uint8Array[] = [];
-    for (let piece = await next(); piece !== null; piece = await next()) pieces.push(piece);
+    for (let piece = yield* next(); piece !== null; piece = yield* next()) pieces.push(piece);
     return { body: pieces.length === 1 ? (pieces[0] as Uint8Array) : joinBytes(pieces) };
   } finally {
     end();
   }
 }
 
-export async function startDownload(
-  call: S3Call,
-  head: ResponseHead,
-  plan: ReadPlan,
-): Promise<void> {
+export function* startDownload(call: S3Call, head: ResponseHead, plan: ReadPlan): Task {
   const { mover, transfers } = call.services;
   const lane = laneOf(call.request);
   const [first] = plan.spans;
   invariant(first !== undefined, "a download is not empty");
-  const firstSources = await toPromise(mover.router.sourcesOf(first.id));
+  const firstSources = yield* mover.router.sourcesOf(first.id);
   const end = transfers.begin();
   try {
-    await lane.download(head, { ...plan, firstSources }, end);
+    yield* lane.download(head, { ...plan, firstSources }, end);
   } catch (error) {
     end();
     throw error;

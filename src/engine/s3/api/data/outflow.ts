@@ -3,7 +3,7 @@
  * range is small.
  */
 
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
 import { ciphertextSpan, Decryptor } from "../../protocol/cipher.ts";
@@ -12,7 +12,7 @@ import type { DataPath } from "./intake.ts";
 import type { ReleaseSlot } from "./transfers.ts";
 
 /** Gives the next piece of data, or null after the last. */
-export type PieceReader = () => Promise<Uint8Array | null>;
+export type PieceReader = () => Task<Uint8Array | null>;
 
 function openPlan(mover: ChunkMover, plan: ReadPlan, skippedBytes: number) {
   const all = allSpansOf(plan);
@@ -36,10 +36,10 @@ function spansAfter(spans: readonly ChunkSpan[], skippedBytes: number): ChunkSpa
 /** Reads a small range. The caller may keep the pieces. */
 export function openDataStream({ mover, transfers }: DataPath, plan: ReadPlan): PieceReader {
   const { reader, decryptor } = openPlan(mover, plan, 0);
-  return async () => {
-    const release = await transfers.takeRead();
+  return function* () {
+    const release = yield* transfers.takeRead();
     try {
-      const piece = await toPromise(reader.next());
+      const piece = yield* reader.next();
       return piece === null || decryptor === null ? piece : decryptor.open(piece);
     } finally {
       release();
@@ -60,17 +60,17 @@ export class Outflow implements Disposable {
     this.plan = plan;
   }
 
-  readonly next: PieceReader = async () => {
+  *next(): Task<Uint8Array | null> {
     const { mover, transfers } = this.path;
     this.releaseLast();
     this.open ??= { end: transfers.begin(), ...openPlan(mover, this.plan, this.givenBytes) };
     const { reader, decryptor } = this.open;
-    const stored = await toPromise(reader.next());
+    const stored = yield* reader.next();
     this.last = stored;
     const piece = stored === null || decryptor === null ? stored : decryptor.open(stored, stored);
     this.givenBytes += piece?.length ?? 0;
     return piece;
-  };
+  }
 
   /** Drops all buffers. A later `next` gives the last `unusedBytes` again. */
   rewind(unusedBytes: number): void {

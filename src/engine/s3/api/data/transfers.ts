@@ -4,6 +4,7 @@
  */
 
 import { Semaphore } from "../../../base/semaphore.ts";
+import { slotOf, type Task } from "../../../host/task.ts";
 import type { MoverDeps } from "../../chunks/deps.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import { slowDown } from "../../protocol/errors.ts";
@@ -32,23 +33,23 @@ export class TransferSlots {
     this.counter = counter;
   }
 
-  async takeRead(): Promise<ReleaseSlot> {
-    await this.reads.take();
+  *takeRead(): Task<ReleaseSlot> {
+    yield* slotOf(this.reads);
     return this.reads.release;
   }
 
   /** Takes a slot for an upload of at most one block. Throws SlowDown if too many are waiting. */
-  async takeShortUpload(): Promise<ReleaseSlot> {
+  *takeShortUpload(): Task<ReleaseSlot> {
     if (this.shortUploads.waitingCount >= WAITING_UPLOADS_MAX) throw slowDown();
-    await this.shortUploads.take();
+    yield* slotOf(this.shortUploads);
     return this.shortUploads.release;
   }
 
   /** Takes a slot to commit. When many become free at once, waiters resume a few at a time, so that other work can run. */
-  async takeCommit(): Promise<ReleaseSlot> {
-    await this.commits.take();
+  *takeCommit(): Task<ReleaseSlot> {
+    yield* slotOf(this.commits);
     if (this.counter.transferCount > COMMITS_MAX) {
-      await this.turn.take();
+      yield* slotOf(this.turn);
       this.counter.deps.timer(1, "turn", this.turn.release);
     }
     return this.commits.release;

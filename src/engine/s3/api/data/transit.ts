@@ -3,6 +3,7 @@
  * place. If others wait for one, it gives its place up when its client is slow or its turn has lasted
  * long, and keeps no more than one block. That block needs a seat.
  */
+import { Future } from "../../../host/task.ts";
 import type { MoverDeps } from "../../chunks/deps.ts";
 import { slowDown } from "../../protocol/errors.ts";
 
@@ -60,7 +61,11 @@ export type Transfer = {
 /** Is told of waiting and refused transfers, for the metrics and the event log. */
 export type TransitObserver = { addWaiting(count: number): void; refused(): void };
 
-type Waiter = { readonly transfer: Transfer; readonly heldBytes: number; wake(): void };
+type Waiter = {
+  readonly transfer: Transfer;
+  readonly heldBytes: number;
+  readonly placed: Future<void>;
+};
 type Deps = Pick<MoverDeps, "monotonicMs" | "timer" | "settings">;
 
 export class TransitBudget {
@@ -96,10 +101,10 @@ export class TransitBudget {
   }
 
   /**
-   * Returns null if the transfer may move more data, and otherwise a promise of its next place. It has
+   * Returns null if the transfer may move more data, and otherwise the future of its next place. It has
    * moved `movedBytes` since the last call, and would hold `heldBytes` besides its block while it waits.
    */
-  proceed(transfer: Transfer, movedBytes: number, heldBytes: number): Promise<void> | null {
+  proceed(transfer: Transfer, movedBytes: number, heldBytes: number): Future<void> | null {
     const nowMs = this.deps.monotonicMs();
     this.endWait(transfer, movedBytes);
     if (transfer.placedMs !== null) {
@@ -110,13 +115,13 @@ export class TransitBudget {
       this.unplace(transfer);
     }
     if (this.waitingCount === 0 && this.place(transfer)) return null;
-    const { promise, resolve } = Promise.withResolvers<void>();
+    const placed = new Future<void>();
     const isShort = (transfer.needs.size ?? Number.POSITIVE_INFINITY) <= SHORT_BYTES;
-    (isShort ? this.short : this.long).push({ transfer, heldBytes, wake: resolve });
+    (isShort ? this.short : this.long).push({ transfer, heldBytes, placed });
     this.usedSeatBytes += heldBytes;
     this.observer.addWaiting(1);
     this.arrange();
-    return promise;
+    return placed;
   }
 
   /** Notes that a transfer waits for its client. It may lose its place until it proceeds. */
@@ -155,7 +160,7 @@ export class TransitBudget {
       this.observer.addWaiting(-1);
       this.isShortNext = queue === long;
       this.usedSeatBytes -= first.heldBytes;
-      first.wake();
+      first.placed.resolve();
     }
     if (this.isWatching || this.idle.size === 0 || this.waitingCount === 0) return;
     this.isWatching = true;

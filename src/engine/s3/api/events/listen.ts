@@ -4,7 +4,7 @@
  */
 
 import { sleep } from "../../../host/host.ts";
-import { toPromise } from "../../../host/task.ts";
+import { catching, type Task, toPromise } from "../../../host/task.ts";
 import { type EventFilter, eventRecord, selectEvent } from "../../feed/events.ts";
 import { LISTENER_LEASE_MS } from "../../feed/worker.ts";
 import type { S3Command } from "../../metadata/commands.ts";
@@ -52,13 +52,13 @@ function requireListening(call: S3Call, prefix: string): void {
   if (buckets.length > 0 && !isAllowed) throw new S3Error("AccessDenied");
 }
 
-export async function listen(call: S3Call): Promise<S3Response> {
+export function* listen(call: S3Call): Task<S3Response> {
   const { query, bucketName: bucket, id: name } = call;
   const { table } = call.services;
   const [events = "", prefix = "", suffix = ""] = ["events", "prefix", "suffix"].map((each) =>
     query.get(each),
   );
-  if (bucket === "") await fetchAgreedTime(call);
+  if (bucket === "") yield* fetchAgreedTime(call);
   requireListening(call, prefix);
   const filter = checkFilter({ id: "", events: events.split(REPEAT_SEPARATOR), prefix, suffix });
   const pingMs =
@@ -67,7 +67,7 @@ export async function listen(call: S3Call): Promise<S3Response> {
   const named = { type: "listener", name, feed: call.found?.id ?? ALL_BUCKETS } as const;
   table.feed.listenerCount++;
   try {
-    await call.commit({
+    yield* call.commit({
       kind: "subscribe",
       copy: null,
       ...named,
@@ -78,7 +78,7 @@ export async function listen(call: S3Call): Promise<S3Response> {
     const subscriber = call.read((rows) => rows.get(feedKeys.subscriber(named), subscriberRow));
     if (subscriber === null) throw new S3Error("ServiceUnavailable");
     // An error ends the stream. The client then connects again, and is told why.
-    await stream(call, subscriber, filter, pingMs).catch(unlessExpected);
+    yield* catching(stream(call, subscriber, filter, pingMs), unlessExpected);
     commitAside(call, { kind: "unsubscribe", items: [subscriber] });
     return { status: 200, headers: {} };
   } finally {
@@ -94,12 +94,7 @@ function unlessExpected(error: unknown): void {
 const commitAside = ({ services: { table } }: S3Call, command: S3Command): void =>
   void toPromise(table.commit(command)).catch(unlessExpected);
 
-async function stream(
-  call: S3Call,
-  subscriber: Subscriber,
-  filter: EventFilter,
-  pingMs: number,
-): Promise<void> {
+function* stream(call: S3Call, subscriber: Subscriber, filter: EventFilter, pingMs: number): Task {
   const { deps, feed } = call.services.table;
   const headers = {
     ...call.responseHeaders,
@@ -116,7 +111,7 @@ async function stream(
   };
   send([[]]);
   while (deps.read((rows) => currentSubscriber(rows, subscriber)) !== null) {
-    await refreshCall(call);
+    yield* refreshCall(call);
     const page = deps.read((rows) => changesFrom(rows, subscriber.feed, cursor));
     const selected = page.flatMap((change) => selectEvent([filter], change) ?? []);
     const events = visibleChanges(call, actionOf(call), selected);
@@ -128,8 +123,6 @@ async function stream(
       commitAside(call, { kind: "feed-ack", items: [{ ...subscriber, cursor }] });
       renewAtMs = deps.monotonicMs() + RENEW_MS;
     }
-    await (page.length > 0
-      ? toPromise(sleep(deps, 0, "listen"))
-      : toPromise(feed.nextVersion(CHECK_MS)));
+    yield* page.length > 0 ? sleep(deps, 0, "listen") : feed.nextVersion(CHECK_MS);
   }
 }

@@ -2,6 +2,7 @@
  * What a client may see of the feed. Its access is judged again for each page of changes, by its key
  * and the policies as they are then.
  */
+import type { Task } from "../../../host/task.ts";
 import { GAP_EVENT, type NumberedChange } from "../../metadata/feed/read.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import type { Action } from "../../policy/actions.ts";
@@ -12,9 +13,10 @@ import { refuseExpiredKey } from "../auth/caller.ts";
 import { findBucket, type S3Call } from "../call.ts";
 
 /** Looks up the caller's key and bucket again, and throws if the client, the key or the bucket is gone. */
-export async function refreshCall(call: S3Call): Promise<void> {
-  await refuseExpiredKey(call);
-  if (call.bucketName === "" || policyNeedsTime(call, call.bucketName)) await fetchAgreedTime(call);
+export function* refreshCall(call: S3Call): Task {
+  yield* refuseExpiredKey(call);
+  if (call.bucketName === "" || policyNeedsTime(call, call.bucketName))
+    yield* fetchAgreedTime(call);
   call.checkMayCommit();
   // Nothing is awaited from here to the next page, so that is no newer than these rights.
   call.caller = { ...call.caller, key: call.currentKey() };

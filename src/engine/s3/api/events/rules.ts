@@ -2,7 +2,9 @@
  * A bucket's notification rules (docs/reference/events.md). A rule can only pick a webhook that the
  * operator has named in the settings.
  */
+
 import { utf8 } from "../../../base/bytes.ts";
+import type { Task } from "../../../host/task.ts";
 import type { EventFilter } from "../../feed/events.ts";
 import { subscribersIn } from "../../metadata/feed/read.ts";
 import {
@@ -65,8 +67,8 @@ function ruleIn(queue: XmlElement): EventRule {
 const webhooksOf = (call: SettingCall) =>
   call.read((rows) => subscribersIn(rows, call.bucket.id, ["webhook"]));
 
-export async function putNotification(call: S3Call): Promise<S3Response> {
-  const document = await call.xml("NotificationConfiguration", RULES_BYTES_MAX);
+export function* putNotification(call: S3Call): Task<S3Response> {
+  const document = yield* call.xml("NotificationConfiguration", RULES_BYTES_MAX);
   const rules = document.all("QueueConfiguration").map(ruleIn);
   if (rules.length > RULES_MAX) throw malformedXml(`A bucket has at most ${RULES_MAX} rules.`);
   const before = webhooksOf(call);
@@ -83,7 +85,7 @@ export async function putNotification(call: S3Call): Promise<S3Response> {
   const webhooks = Array.from(byName, ([name, rules]) => ({ name, rules }));
   // Clearing what is empty must not raise the format of the rows.
   if (webhooks.length + before.length > 0)
-    await call.commit({ kind: "set-webhooks", ...call.inBucket, webhooks });
+    yield* call.commit({ kind: "set-webhooks", ...call.inBucket, webhooks });
   return ok();
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { utf8 } from "../../../base/bytes.ts";
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { planSkip } from "../../feed/skip.ts";
 import { isStopped, type Leftover, storedFailure } from "../../metadata/feed/failure.ts";
 import {
@@ -73,13 +73,13 @@ function seqAt(call: S3Call, { id, feed }: Subscriber, position: string): number
   return Number(ofId) === id && Number(next) <= count ? Number(next) : null;
 }
 
-export async function putSubscription(call: S3Call): Promise<S3Response> {
-  await call.commit({ kind: "subscribe", ...call.inBucket, ...namedIn(call), copy: copyIn(call) });
+export function* putSubscription(call: S3Call): Task<S3Response> {
+  yield* call.commit({ kind: "subscribe", ...call.inBucket, ...namedIn(call), copy: copyIn(call) });
   return ok();
 }
 
-export async function deleteSubscription(call: S3Call): Promise<S3Response> {
-  await call.commit({ kind: "unsubscribe", items: [subscriptionOf(call)] });
+export function* deleteSubscription(call: S3Call): Task<S3Response> {
+  yield* call.commit({ kind: "unsubscribe", items: [subscriptionOf(call)] });
   return NO_CONTENT();
 }
 
@@ -100,10 +100,10 @@ const shownChange = ({
 });
 
 /** Answers with the changes after the cursor or `from`, and waits up to `wait` seconds for the first. */
-export async function readSubscription(call: S3Call): Promise<S3Response> {
+export function* readSubscription(call: S3Call): Task<S3Response> {
   const { deps, feed } = call.services.table;
   const waitS = Math.min(WAIT_S_MAX, parseS3Count("wait", call.query.get("wait")) ?? 0);
-  for (const untilMs = deps.monotonicMs() + 1_000 * waitS; ; await refreshCall(call)) {
+  for (const untilMs = deps.monotonicMs() + 1_000 * waitS; ; yield* refreshCall(call)) {
     const permissions = new Permissions(call);
     permissions.require({ action: "PutBucketNotification" });
     const subscriber = subscriptionOf(call);
@@ -114,7 +114,7 @@ export async function readSubscription(call: S3Call): Promise<S3Response> {
     const page = call.read((rows) => changesFrom(rows, call.bucket.id, cursor));
     const leftMs = untilMs - deps.monotonicMs();
     if (page.length === 0 && given !== null && leftMs > 0) {
-      await toPromise(feed.nextVersion(leftMs));
+      yield* feed.nextVersion(leftMs);
       continue;
     }
     const next = (page.at(-1)?.seq ?? cursor - 1) + 1;
@@ -140,7 +140,7 @@ function leftoverIn(call: S3Call, subscriber: Subscriber): Leftover | null {
 }
 
 /** Moves the cursor to a `position` that a read has given, if any, and records the client's `failure`. */
-export async function acknowledge(call: S3Call): Promise<S3Response> {
+export function* acknowledge(call: S3Call): Task<S3Response> {
   const subscriber = subscriptionOf(call);
   const position = call.query.get("position");
   const cursor = position === undefined ? subscriber.cursor : seqAt(call, subscriber, position);
@@ -156,12 +156,12 @@ export async function acknowledge(call: S3Call): Promise<S3Response> {
   const failure = storedFailure(reason, reason === "" ? null : leftoverIn(call, subscriber));
   // The failure at a skipped position must not pass for one of the next change, which a skip would drop.
   const item = { ...subscriber, cursor, failure: cursor < subscriber.cursor ? "" : failure };
-  await call.commit({ kind: "feed-ack", items: [item] });
+  yield* call.commit({ kind: "feed-ack", items: [item] });
   return NO_CONTENT();
 }
 
 /** Moves the cursor of a failing webhook or subscription past its oldest change, and answers with that. */
-export async function skipChange(call: S3Call): Promise<S3Response> {
+export function* skipChange(call: S3Call): Task<S3Response> {
   const [name, key] = [call.query.get("cairn-skip") ?? "", call.query.get("key") ?? null];
   const plan = call.read((rows) => planSkip(rows, call.bucket.id, name, key));
   if (plan.kind === "unknown")
@@ -173,6 +173,6 @@ export async function skipChange(call: S3Call): Promise<S3Response> {
   new Permissions(call).require({ action: "ListBucketVersions", key: "" });
   if (plan.kind === "refused") throw new S3Error("NothingToSkip", plan.reason);
   const { skipped, count, next } = plan;
-  await call.commit({ kind: "feed-ack", items: [next] });
+  yield* call.commit({ kind: "feed-ack", items: [next] });
   return jsonResponse({ type: next.type, event: skipped.event, key: skipped.key, count });
 }

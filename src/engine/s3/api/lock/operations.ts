@@ -3,6 +3,7 @@
  * The leader decides what a lock forbids (`s3/metadata/locks.ts`).
  */
 
+import type { Task } from "../../../host/task.ts";
 import type { Locks, Retention, RetentionRule } from "../../metadata/schema.ts";
 import type { Action } from "../../policy/actions.ts";
 import { leaderError, S3Error } from "../../protocol/errors.ts";
@@ -66,12 +67,12 @@ function ruleIn(rule: XmlElement): RetentionRule {
   return { mode, count, isYears };
 }
 
-export async function putLockConfiguration(call: S3Call): Promise<S3Response> {
-  const root = await call.xml("ObjectLockConfiguration");
+export function* putLockConfiguration(call: S3Call): Task<S3Response> {
+  const root = yield* call.xml("ObjectLockConfiguration");
   if (root.required("ObjectLockEnabled") !== "Enabled")
     throw malformedXml("ObjectLockEnabled must be Enabled. Object Lock cannot be turned off.");
   const rule = root.child("Rule");
-  await call.commit({ kind: "set-lock", ...call.inBucket, rule: rule && ruleIn(rule) });
+  yield* call.commit({ kind: "set-lock", ...call.inBucket, rule: rule && ruleIn(rule) });
   return ok();
 }
 
@@ -104,17 +105,17 @@ export function getRetention(call: S3Call): S3Response {
 }
 
 /** Handles PutObjectRetention. An empty document removes the retention. */
-export async function putRetention(call: S3Call): Promise<S3Response> {
+export function* putRetention(call: S3Call): Task<S3Response> {
   const named = versionNamedBy(call);
   const bypasses = new Permissions(call).bypassesGovernance(call.key);
-  const root = await call.xml("Retention");
+  const root = yield* call.xml("Retention");
   const afterMs = flagIn(call.headers, PAST_DATE_HEADER) ? 0 : call.nowMs;
   const retention =
     root.text("Mode") || root.text("RetainUntilDate")
       ? { mode: modeIn(root), untilMs: parseRetainUntil(root.required("RetainUntilDate"), afterMs) }
       : null;
   requireFor(call, "PutObjectRetention", { retention, isHeld: null });
-  await call.commit({ kind: "retain", ...named, retention, bypasses, agreedMs: null });
+  yield* call.commit({ kind: "retain", ...named, retention, bypasses, agreedMs: null });
   return ok();
 }
 
@@ -125,12 +126,12 @@ export function getLegalHold(call: S3Call): S3Response {
   return xmlResponse("LegalHold", leaf("Status", legalHoldText(isHeld)));
 }
 
-export async function putLegalHold(call: S3Call): Promise<S3Response> {
+export function* putLegalHold(call: S3Call): Task<S3Response> {
   const named = versionNamedBy(call);
-  const status = (await call.xml("LegalHold")).required("Status");
+  const status = (yield* call.xml("LegalHold")).required("Status");
   if (status !== "ON" && status !== "OFF") throw malformedXml("Status must be ON or OFF.");
   const isHeld = status === "ON";
   requireFor(call, "PutObjectLegalHold", { retention: null, isHeld });
-  await call.commit({ kind: "hold", ...named, isHeld });
+  yield* call.commit({ kind: "hold", ...named, isHeld });
   return ok();
 }

@@ -1,6 +1,7 @@
 /**
  * The operations of MinIO's admin API on service accounts, which newer versions of mc call access keys.
  */
+import type { Task } from "../../../host/task.ts";
 import { type Directory, IdentityError, type IdentityRow } from "../../identity/directory.ts";
 import { KEY_RANDOM_BYTES, makeCredentials } from "../../policy/keys.ts";
 import { S3Error } from "../../protocol/errors.ts";
@@ -52,9 +53,9 @@ const accountsByParent = (directory: Directory): Map<string | null, [string, Ide
 const summaries = (accounts: readonly [string, IdentityRow][] = []): object[] =>
   accounts.map(([accessKey, row]) => summaryOf(accessKey, row));
 
-async function addAccount(admin: AdminCall): Promise<object> {
+function* addAccount(admin: AdminCall): Task<object> {
   admin.require("admin:CreateServiceAccount", admin.holder);
-  const fields = await admin.sealedFields();
+  const fields = yield* admin.sealedFields();
   const parent = fields.text("targetUser") ?? admin.holder;
   admin.require("admin:CreateServiceAccount", parent);
   admin.refuseEscape(parent);
@@ -62,7 +63,7 @@ async function addAccount(admin: AdminCall): Promise<object> {
   const accessKey = fields.text("accessKey") ?? generated.accessKey;
   const secretKey = fields.text("secretKey") ?? generated.secretKey;
   const expiresMs = expiryIn(admin, fields, "expiration");
-  await admin.edit((directory) => {
+  yield* admin.edit((directory) => {
     if (directory.find(accessKey) !== null)
       throw new IdentityError("name taken", `the access key ${accessKey} exists already`);
     directory.setAccount(accessKey, {
@@ -75,14 +76,14 @@ async function addAccount(admin: AdminCall): Promise<object> {
   return { credentials: { accessKey, secretKey, expiration: isoTime(expiresMs ?? NEVER_MS) } };
 }
 
-async function updateAccount(admin: AdminCall): Promise<void> {
+function* updateAccount(admin: AdminCall): Task {
   admin.require("admin:UpdateServiceAccount");
-  const [accessKey, fields] = [admin.parameter("accessKey"), await admin.sealedFields()];
+  const [accessKey, fields] = [admin.parameter("accessKey"), yield* admin.sealedFields()];
   const secret = fields.text("newSecretKey");
   const policy = policyIn(fields, "newPolicy");
   const expiresMs = expiryIn(admin, fields, "newExpiration");
   const takesOver = secret !== undefined && accessKey !== admin.call.caller.key?.accessKey;
-  await admin.edit((directory) => {
+  yield* admin.edit((directory) => {
     const { parent } = directory.account(accessKey).identity;
     if (takesOver || policy !== undefined || expiresMs !== undefined) admin.refuseEscape(parent);
     directory.setAccount(accessKey, {
@@ -94,19 +95,19 @@ async function updateAccount(admin: AdminCall): Promise<void> {
   });
 }
 
-async function deleteAccount(admin: AdminCall): Promise<void> {
+function* deleteAccount(admin: AdminCall): Task {
   admin.require("admin:RemoveServiceAccount", admin.holder);
   const accessKey = admin.parameter("accessKey");
-  await admin.edit((directory) => {
+  yield* admin.edit((directory) => {
     admin.require("admin:RemoveServiceAccount", directory.find(accessKey)?.identity.parent ?? "");
     directory.account(accessKey);
     directory.deleteKey(accessKey);
   });
 }
 
-async function getAccount(admin: AdminCall): Promise<object> {
+function* getAccount(admin: AdminCall): Task<object> {
   admin.require("admin:ListServiceAccounts", admin.holder);
-  const [accessKey, directory] = [admin.parameter("accessKey"), await admin.read()];
+  const [accessKey, directory] = [admin.parameter("accessKey"), yield* admin.read()];
   const parent = directory.find(accessKey)?.identity.parent ?? "";
   admin.require("admin:ListServiceAccounts", parent);
   const row = directory.account(accessKey);
@@ -118,14 +119,14 @@ async function getAccount(admin: AdminCall): Promise<object> {
   return { ...summaryOf(accessKey, row), ...kind, policy };
 }
 
-async function listAccounts(admin: AdminCall): Promise<object> {
+function* listAccounts(admin: AdminCall): Task<object> {
   const parent = admin.call.query.get("user") || admin.holder;
   admin.require("admin:ListServiceAccounts", parent);
-  return { accounts: summaries(accountsByParent(await admin.read()).get(parent)) };
+  return { accounts: summaries(accountsByParent(yield* admin.read()).get(parent)) };
 }
 
 /** Lists the service accounts of several users. Temporary keys are not stored, so it lists none. */
-async function listAccountsByUser(admin: AdminCall): Promise<object> {
+function* listAccountsByUser(admin: AdminCall): Task<object> {
   const { query } = admin.call;
   const [named, isForAll] = [admin.parameters("users"), query.get("all") === "true"];
   // After exactly this message, mc asks again for the caller's own keys.
@@ -133,7 +134,7 @@ async function listAccountsByUser(admin: AdminCall): Promise<object> {
     throw new S3Error("AccessDenied", "Access Denied.");
   const given = named.length > 0 ? named : [admin.holder];
   for (const user of isForAll ? [""] : given) admin.require("admin:ListServiceAccounts", user);
-  const directory = await admin.read();
+  const directory = yield* admin.read();
   const accounts = accountsByParent(directory);
   const type = query.get("listType");
   const known = new Set([...directory.users().map(([name]) => name), admin.holder]);

@@ -3,7 +3,7 @@
  */
 import { lenientText } from "../../../base/bytes.ts";
 import { tryJsonObject } from "../../../base/json-text.ts";
-import { toPromise } from "../../../host/task.ts";
+import { type Task, taskOf } from "../../../host/task.ts";
 import type { Directory } from "../../identity/directory.ts";
 import { editUndeclared, readDirectory } from "../../identity/edit.ts";
 import type { AccountAction } from "../../policy/actions.ts";
@@ -20,7 +20,7 @@ const BODY_BYTES_MAX = 256 * 1_024;
 /** An operation: how it answers, and what it does. It must call `require` before anything else. */
 export type AdminOperation = readonly [
   answer: "json" | "sealed" | "no content",
-  run: (admin: AdminCall) => Promise<unknown>,
+  run: (admin: AdminCall) => Task<unknown>,
 ];
 
 /** A user, a group or a policy whose state a request may name. */
@@ -129,34 +129,34 @@ export class AdminCall {
     return this.call.query.get(name)?.split(REPEAT_SEPARATOR) ?? [];
   }
 
-  async text(): Promise<string> {
-    return lenientText(await this.call.payload(BODY_BYTES_MAX).bytes());
+  *text(): Task<string> {
+    return lenientText(yield* this.call.payload(BODY_BYTES_MAX).bytes());
   }
 
-  async sealedFields(): Promise<Fields> {
-    if (isConsoleCall(this.call)) return new Fields(await this.text());
-    const body = await this.call.payload(BODY_BYTES_MAX).bytes();
-    const plain = await openEnvelope(this.call.caller.key?.secretKey ?? "", body);
+  *sealedFields(): Task<Fields> {
+    if (isConsoleCall(this.call)) return new Fields(yield* this.text());
+    const body = yield* this.call.payload(BODY_BYTES_MAX).bytes();
+    const plain = yield* taskOf(openEnvelope(this.call.caller.key?.secretKey ?? "", body));
     return new Fields(plain === null ? "" : lenientText(plain));
   }
 
-  read(): Promise<Directory> {
-    return toPromise(readDirectory(this.call.services));
+  read(): Task<Directory> {
+    return readDirectory(this.call.services);
   }
 
-  edit<T>(change: (directory: Directory) => T): Promise<T> {
+  edit<T>(change: (directory: Directory) => T): Task<T> {
     const task = editUndeclared(this.call.services, this.call.accessKey, (directory) => {
       this.call.checkMayCommit();
       return change(directory);
     });
-    return toPromise(task);
+    return task;
   }
 
   /**
    * Edits `target`, unless the request names a state that it is no longer in. The leader commits only
    * on the rows that were compared. An edit that is in effect already passes, so it can be repeated.
    */
-  editUnlessStale(target: EditTarget, change: (directory: Directory) => unknown): Promise<void> {
+  editUnlessStale(target: EditTarget, change: (directory: Directory) => unknown): Task {
     const refusal = (words: string): S3Error =>
       new S3Error("PreconditionFailed", `The ${target.title} ${words}`);
     return this.edit((directory) => {

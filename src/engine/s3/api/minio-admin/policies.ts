@@ -1,6 +1,7 @@
 /**
  * The operations of MinIO's admin API on named policies, and on who has them.
  */
+import type { Task } from "../../../host/task.ts";
 import type { Directory } from "../../identity/directory.ts";
 import { isoTime } from "../body/xml.ts";
 import {
@@ -36,32 +37,32 @@ const policyTarget = (name: string): EditTarget => ({
       : null,
 });
 
-async function addPolicy(admin: AdminCall): Promise<void> {
+function* addPolicy(admin: AdminCall): Task {
   admin.require("admin:CreatePolicy");
-  const [name, text] = [admin.parameter("name"), await admin.text()];
-  await admin.editUnlessStale(policyTarget(name), (directory) => directory.setPolicy(name, text));
+  const [name, text] = [admin.parameter("name"), yield* admin.text()];
+  yield* admin.editUnlessStale(policyTarget(name), (directory) => directory.setPolicy(name, text));
 }
 
-async function removePolicy(admin: AdminCall): Promise<void> {
+function* removePolicy(admin: AdminCall): Task {
   admin.require("admin:DeletePolicy");
   const name = admin.parameter("name");
   // As in MinIO, removing a policy that does not exist succeeds.
-  await admin.editUnlessStale(
+  yield* admin.editUnlessStale(
     policyTarget(name),
     (directory) => directory.policyNames().includes(name) && directory.deletePolicy(name),
   );
 }
 
-async function listPolicies(admin: AdminCall): Promise<object> {
+function* listPolicies(admin: AdminCall): Task<object> {
   admin.require("admin:ListUserPolicies");
-  const directory = await admin.read();
+  const directory = yield* admin.read();
   const names = directory.policyNames();
   return Object.fromEntries(names.map((name) => [name, JSON.parse(directory.policyText(name))]));
 }
 
-async function getPolicy(admin: AdminCall): Promise<object> {
+function* getPolicy(admin: AdminCall): Task<object> {
   admin.require("admin:GetPolicy");
-  const [name, directory] = [admin.parameter("name"), await admin.read()];
+  const [name, directory] = [admin.parameter("name"), yield* admin.read()];
   const Policy = JSON.parse(directory.policyText(name));
   if (admin.call.query.get("v") !== "2") return Policy;
   const row = directory.policies.get(name);
@@ -70,24 +71,23 @@ async function getPolicy(admin: AdminCall): Promise<object> {
 }
 
 /** Replaces the policies of a user or a group, as `policy set` of older versions of mc does. */
-async function replacePolicies(admin: AdminCall): Promise<void> {
+function* replacePolicies(admin: AdminCall): Task {
   admin.require("admin:AttachUserOrGroupPolicy");
   const { query } = admin.call;
   const holder = { name: admin.parameter("userOrGroup"), isGroup: query.get("isGroup") === "true" };
   const names = (query.get("policyName") ?? "").split(",").flatMap((name) => name.trim() || []);
-  await admin.edit((directory) => setPolicies(directory, holder, names));
+  yield* admin.edit((directory) => setPolicies(directory, holder, names));
 }
 
-const changePolicies =
-  (isAttach: boolean) =>
-  async (admin: AdminCall): Promise<object> => {
+const changePolicies = (isAttach: boolean) =>
+  function* (admin: AdminCall): Task<object> {
     admin.require(ATTACH_ACTIONS);
-    const fields = await admin.sealedFields();
+    const fields = yield* admin.sealedFields();
     const [user, group] = [fields.text("user"), fields.text("group")];
     if ((user === undefined) === (group === undefined))
       throw invalidArgument("Name either a user or a group.");
     const holder = { name: user ?? group ?? "", isGroup: user === undefined };
-    const changed = await admin.edit((directory) => {
+    const changed = yield* admin.edit((directory) => {
       const old = policiesOf(directory, holder);
       const names = fields.texts("policies").filter((name) => old.includes(name) !== isAttach);
       const kept = old.filter((name) => !names.includes(name));
@@ -102,9 +102,9 @@ const changePolicies =
     return { [isAttach ? "policiesAttached" : "policiesDetached"]: changed, updatedAt };
   };
 
-async function listAttachments(admin: AdminCall): Promise<object> {
+function* listAttachments(admin: AdminCall): Task<object> {
   admin.require(["admin:ListUserPolicies", "admin:ListUsers", "admin:ListGroups"]);
-  const directory = await admin.read();
+  const directory = yield* admin.read();
   const [users, groups] = [admin.parameters("user"), admin.parameters("group")];
   const policies = admin.parameters("policy");
   const isForAll = users.length + groups.length + policies.length === 0;

@@ -2,8 +2,10 @@
  * MinIO's admin API below `/minio/admin/` on the S3 port (docs/reference/identities.md). It is a thin
  * translation into `s3/identity`. Every other route of that API is refused.
  */
+
 import { utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
+import { catching, type Task, taskOf } from "../../../host/task.ts";
 import { IdentityError, type IdentityFault } from "../../identity/directory.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import type { S3Response } from "../../protocol/request.ts";
@@ -57,20 +59,20 @@ export function adminRouteOf(call: S3Call): S3Route | null {
       "NotImplemented",
       "This is Cairn. Of MinIO's admin API it has users, groups, policies, access keys, quotas and info. For the rest, see `cairn help`.",
     );
-  const run = (): Promise<S3Response> => answer(call, operation).catch(rethrowAsMinio);
+  const run = (): Task<S3Response> => catching(answer(call, operation), rethrowAsMinio);
   return { name: "Admin", access: "key", run, parameters: [], conditions: [] };
 }
 
-async function answer(call: S3Call, [form, run]: AdminOperation): Promise<S3Response> {
+function* answer(call: S3Call, [form, run]: AdminOperation): Task<S3Response> {
   const { key, signature } = call.caller;
   // Version 2 does not sign these parameters, and a presigned URL does not sign the body.
   if (key === null || signature?.version !== ALGORITHM || signature.place !== "REST-HEADER")
     throw new S3Error("AccessDenied", "The admin API needs Signature Version 4 in a header.");
-  const body = JSON.stringify(await run(new AdminCall(call))) ?? "";
+  const body = JSON.stringify(yield* run(new AdminCall(call))) ?? "";
   if (form === "no content") return { status: 204, headers: {} };
   const headers = { "content-type": "application/json", "cache-control": "no-store" };
   if (form === "json" || isConsoleCall(call)) return { status: 200, headers, body };
-  const sealed = await sealEnvelope(key.secretKey, utf8(body), call.services.random);
+  const sealed = yield* taskOf(sealEnvelope(key.secretKey, utf8(body), call.services.random));
   return { status: 200, headers, body: sealed };
 }
 

@@ -1,7 +1,7 @@
 /**
  * The operations of MinIO's admin API on quotas, and its summary of the cluster.
  */
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { usageOf } from "../../metadata/usage.ts";
 import { REGION } from "../../policy/keys.ts";
 import { notImplemented, S3Error } from "../../protocol/errors.ts";
@@ -19,10 +19,10 @@ function bucketOf(admin: AdminCall): { readonly name: string; readonly id: numbe
   return { name, id: bucket.id };
 }
 
-async function putQuota(admin: AdminCall): Promise<void> {
+function* putQuota(admin: AdminCall): Task {
   admin.require("admin:SetBucketQuota");
   const { call } = admin;
-  const fields = new Fields(await admin.text());
+  const fields = new Fields(yield* admin.text());
   const { size, quota, rate, requests } = fields.values;
   if (rate || requests || (fields.text("quotatype") ?? "hard") !== "hard")
     throw notImplemented("A quota other than a hard limit on a bucket's size");
@@ -31,25 +31,25 @@ async function putQuota(admin: AdminCall): Promise<void> {
     throw invalidArgument("The quota must be a number of bytes.");
   const request = { bucket: bucketOf(admin).name, quotaBytes: Number(bytes) || null };
   // The bucket is counted first, a part at a time.
-  while (!(await toPromise(setQuota(call.services.table, request))).isSet) call.checkMayCommit();
+  while (!(yield* setQuota(call.services.table, request)).isSet) call.checkMayCommit();
 }
 
-async function getQuota(admin: AdminCall): Promise<object> {
+function* getQuota(admin: AdminCall): Task<object> {
   admin.require("admin:GetBucketQuota");
   const { id } = bucketOf(admin);
   const size = admin.call.read((rows) => usageOf(rows, id))?.quotaBytes ?? 0;
   return { quota: size, size, rate: 0, requests: 0, quotatype: size > 0 ? "hard" : undefined };
 }
 
-async function totalsOf({ call }: AdminCall): Promise<object> {
+function* totalsOf({ call }: AdminCall): Task<object> {
   const { table } = call.services;
   const untilMs = table.deps.monotonicMs() + COUNTING_MS;
   const totals = { buckets: { count: 0 }, objects: { count: 0 }, usage: { size: 0 } };
   for (let after = ""; ;) {
-    const { buckets } = await toPromise(bucketNames(table, new URLSearchParams({ after })));
+    const { buckets } = yield* bucketNames(table, new URLSearchParams({ after }));
     if (buckets.length === 0) return totals;
     for (after of buckets) {
-      const usage = await toPromise(readUsage(table, new URLSearchParams({ bucket: after })));
+      const usage = yield* readUsage(table, new URLSearchParams({ bucket: after }));
       if (usage.next !== null || table.deps.monotonicMs() > untilMs)
         return { usage: { error: "There is too much to count here. Use `cairn s3 du`." } };
       totals.buckets.count++;
@@ -59,7 +59,7 @@ async function totalsOf({ call }: AdminCall): Promise<object> {
   }
 }
 
-async function getInfo(admin: AdminCall): Promise<object> {
+function* getInfo(admin: AdminCall): Task<object> {
   admin.require("admin:ServerInfo");
   const { services, headers } = admin.call;
   const { deps, placement } = services.table;
@@ -72,7 +72,7 @@ async function getInfo(admin: AdminCall): Promise<object> {
   }));
   const region = services.minio?.region ?? REGION;
   const backend = { backendType: "FS" };
-  return { mode: "online", region, backend, servers, ...(await totalsOf(admin)) };
+  return { mode: "online", region, backend, servers, ...(yield* totalsOf(admin)) };
 }
 
 export const SERVER_OPERATIONS: Readonly<Record<string, AdminOperation>> = {

@@ -3,6 +3,7 @@
  * the `digest` of its state, and can be saved whole in one request.
  */
 
+import type { Task } from "../../../host/task.ts";
 import type { Directory, IdentityRow } from "../../identity/directory.ts";
 import type { AccountAction } from "../../policy/actions.ts";
 import { S3Error } from "../../protocol/errors.ts";
@@ -74,40 +75,40 @@ function requireMaySetSecret(admin: AdminCall, name: string): void {
     );
 }
 
-async function addUser(admin: AdminCall): Promise<void> {
+function* addUser(admin: AdminCall): Task {
   const name = admin.parameter("accessKey");
   requireMaySetSecret(admin, name);
-  const fields = await admin.sealedFields();
+  const fields = yield* admin.sealedFields();
   const policies = fields.text("policy")?.split(",");
   if (policies !== undefined) admin.require("admin:AttachUserOrGroupPolicy");
   const isDisabled = isDisabledIn(fields.text("status"));
   if (isDisabled) refuseIfDenied(admin, "admin:DisableUser");
   const secret = fields.text("secretKey") ?? "";
-  await admin.edit((directory) => directory.setUser(name, { secret, isDisabled, policies }));
+  yield* admin.edit((directory) => directory.setUser(name, { secret, isDisabled, policies }));
 }
 
-async function removeUser(admin: AdminCall): Promise<void> {
+function* removeUser(admin: AdminCall): Task {
   admin.require("admin:DeleteUser");
   const name = otherUser(admin);
-  await admin.editUnlessStale(userTarget(name), (directory) => {
+  yield* admin.editUnlessStale(userTarget(name), (directory) => {
     directory.user(name);
     directory.deleteKey(name);
   });
 }
 
-async function setUserStatus(admin: AdminCall): Promise<void> {
+function* setUserStatus(admin: AdminCall): Task {
   admin.require("admin:EnableUser");
   const [name, isDisabled] = [otherUser(admin), isDisabledIn(admin.parameter("status"))];
   if (isDisabled) refuseIfDenied(admin, "admin:DisableUser");
-  await admin.editUnlessStale(userTarget(name), (directory) => {
+  yield* admin.editUnlessStale(userTarget(name), (directory) => {
     directory.user(name);
     directory.setUser(name, { isDisabled });
   });
 }
 
-async function listUsers(admin: AdminCall): Promise<object> {
+function* listUsers(admin: AdminCall): Task<object> {
   admin.require("admin:ListUsers");
-  const directory = await admin.read();
+  const directory = yield* admin.read();
   return Object.fromEntries(
     directory.users().map(([name, row]) => [
       name,
@@ -120,10 +121,10 @@ async function listUsers(admin: AdminCall): Promise<object> {
   );
 }
 
-async function getUser(admin: AdminCall): Promise<object> {
+function* getUser(admin: AdminCall): Task<object> {
   const name = admin.parameter("accessKey");
   admin.require("admin:GetUser", name);
-  return userInfo((await admin.read()).user(name));
+  return userInfo((yield* admin.read()).user(name));
 }
 
 export function moveMembers(
@@ -139,13 +140,13 @@ export function moveMembers(
 }
 
 /** Adds members, which creates the group, or removes some. Removing none deletes the group. */
-async function updateMembers(admin: AdminCall): Promise<void> {
+function* updateMembers(admin: AdminCall): Task {
   admin.require("admin:AddUserToGroup");
-  const fields = new Fields(await admin.text());
+  const fields = new Fields(yield* admin.text());
   const [group = "", members] = [fields.text("group"), fields.texts("members")];
   const isRemoval = fields.values["isRemove"] === true;
   if (isRemoval) refuseIfDenied(admin, "admin:RemoveUserFromGroup");
-  await admin.edit((directory) => {
+  yield* admin.edit((directory) => {
     if (isRemoval) directory.group(group);
     else directory.setGroup(group, {});
     if (isRemoval && members.length === 0) directory.deleteGroup(group);
@@ -153,24 +154,24 @@ async function updateMembers(admin: AdminCall): Promise<void> {
   });
 }
 
-async function setGroupStatus(admin: AdminCall): Promise<void> {
+function* setGroupStatus(admin: AdminCall): Task {
   admin.require("admin:EnableGroup");
   const [name, isDisabled] = [admin.parameter("group"), isDisabledIn(admin.parameter("status"))];
   if (isDisabled) refuseIfDenied(admin, "admin:DisableGroup");
-  await admin.editUnlessStale(groupTarget(name), (directory) => {
+  yield* admin.editUnlessStale(groupTarget(name), (directory) => {
     directory.group(name);
     directory.setGroup(name, { isDisabled });
   });
 }
 
-async function listGroups(admin: AdminCall): Promise<string[]> {
+function* listGroups(admin: AdminCall): Task<string[]> {
   admin.require("admin:ListGroups");
-  return (await admin.read()).groups.entries().map(([name]) => name);
+  return (yield* admin.read()).groups.entries().map(([name]) => name);
 }
 
-async function getGroup(admin: AdminCall): Promise<object> {
+function* getGroup(admin: AdminCall): Task<object> {
   admin.require("admin:GetGroup");
-  const [name, directory] = [admin.parameter("group"), await admin.read()];
+  const [name, directory] = [admin.parameter("group"), yield* admin.read()];
   const group = directory.group(name);
   const members = directory.members().get(name);
   const digest = digestOf(admin, groupTarget(name), directory);
@@ -199,13 +200,13 @@ function requireMayChange(admin: AdminCall, old: Ties, wanted: Ties): void {
 const stateIfNew = ({ call }: AdminCall): { isDisabled?: false } =>
   call.headers.get(IF_SETTING_HEADER) === NO_SETTING ? { isDisabled: false } : {};
 
-async function saveUser(admin: AdminCall): Promise<void> {
+function* saveUser(admin: AdminCall): Task {
   admin.require("admin:ListUsers");
-  const [name, fields] = [admin.parameter("name"), new Fields(await admin.text())];
+  const [name, fields] = [admin.parameter("name"), new Fields(yield* admin.text())];
   const [secret, wanted] = [fields.text("secretKey"), tiesIn(fields)];
   // The directory creates no user without a secret.
   if (secret !== undefined) requireMaySetSecret(admin, name);
-  await admin.editUnlessStale(userTarget(name), (directory) => {
+  yield* admin.editUnlessStale(userTarget(name), (directory) => {
     const { policies = [], groups = [] } = directory.find(name)?.identity ?? {};
     requireMayChange(admin, { policies, links: groups }, wanted);
     directory.setUser(name, {
@@ -217,10 +218,10 @@ async function saveUser(admin: AdminCall): Promise<void> {
   });
 }
 
-async function saveGroup(admin: AdminCall): Promise<void> {
+function* saveGroup(admin: AdminCall): Task {
   admin.require("admin:GetGroup");
-  const [name, wanted] = [admin.parameter("name"), tiesIn(new Fields(await admin.text()))];
-  await admin.editUnlessStale(groupTarget(name), (directory) => {
+  const [name, wanted] = [admin.parameter("name"), tiesIn(new Fields(yield* admin.text()))];
+  yield* admin.editUnlessStale(groupTarget(name), (directory) => {
     const [old, members = []] = [directory.groups.get(name), directory.members().get(name)];
     if (old === null) admin.require("admin:AddUserToGroup");
     requireMayChange(admin, { policies: old?.policies ?? [], links: members }, wanted);
@@ -231,11 +232,11 @@ async function saveGroup(admin: AdminCall): Promise<void> {
 }
 
 /** Deletes a group although it has members, unless they could gain by that. */
-async function removeGroup(admin: AdminCall): Promise<void> {
+function* removeGroup(admin: AdminCall): Task {
   admin.require("admin:AddUserToGroup");
   refuseIfDenied(admin, "admin:RemoveUserFromGroup");
   const group = admin.parameter("name");
-  await admin.editUnlessStale(groupTarget(group), (directory) => directory.dissolveGroup(group));
+  yield* admin.editUnlessStale(groupTarget(group), (directory) => directory.dissolveGroup(group));
 }
 
 /** Each of these is one commit, where MinIO's API needs several requests. */

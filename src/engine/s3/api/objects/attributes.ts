@@ -2,6 +2,7 @@
  * What a client says about an object besides its data: content headers, user metadata, tags,
  * storage class, ACL and write conditions. Also the tagging operations of objects and buckets.
  */
+import type { Task } from "../../../host/task.ts";
 import { MARK_HEADER, markIn } from "../../metadata/feed/copies.ts";
 import { expiryOf, lifecycleOf, settingOf } from "../../metadata/lifecycle.ts";
 import type { Attributes, NameValues, ObjectVersion } from "../../metadata/schema.ts";
@@ -155,9 +156,9 @@ export function getBucketTagging(call: SettingCall): S3Response {
   return taggingResponse(tags);
 }
 
-export async function putBucketTagging(call: S3Call): Promise<S3Response> {
-  const json = JSON.stringify(tagsIn(await call.xml("Tagging"), BUCKET_TAGS_MAX));
-  await call.commit({ kind: "configure", ...call.inBucket, name: "tagging", json });
+export function* putBucketTagging(call: S3Call): Task<S3Response> {
+  const json = JSON.stringify(tagsIn(yield* call.xml("Tagging"), BUCKET_TAGS_MAX));
+  yield* call.commit({ kind: "configure", ...call.inBucket, name: "tagging", json });
   // S3's reference specifies 200, and MinIO's JavaScript client treats 204 as an error.
   return ok();
 }

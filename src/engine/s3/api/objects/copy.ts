@@ -4,6 +4,7 @@
  * version that was read, so a copy takes effect at one moment and undoes no other write.
  */
 
+import type { Task } from "../../../host/task.ts";
 import { chunkSpans } from "../../chunks/transfer/reader.ts";
 import type { CopySource } from "../../metadata/commands.ts";
 import { versionIdOf } from "../../metadata/schema.ts";
@@ -84,15 +85,15 @@ function openSource(call: S3Call): Original {
 }
 
 /** Runs `copy` on the source object, and retries with the new version if the source is replaced meanwhile. */
-async function fromSource(
+function* fromSource(
   call: S3Call,
   sealer: WrappingKey | null,
-  copy: (original: Original) => Promise<S3Response>,
-): Promise<S3Response> {
+  copy: (original: Original) => Task<S3Response>,
+): Task<S3Response> {
   using _ = startKeepAlive(call, sealer);
   if (call.agreedMs === null && policyNeedsTime(call, sourceIn(call).name))
-    await fetchAgreedTime(call);
-  return await retryOnRace(call, "The source was replaced during the copy.", () =>
+    yield* fetchAgreedTime(call);
+  return yield* retryOnRace(call, "The source was replaced during the copy.", () =>
     copy(openSource(call)),
   );
 }
@@ -150,7 +151,7 @@ function mayKeepTags(call: S3Call, { version, mayReadTags }: Original): boolean 
   return mayKeep;
 }
 
-function copyObject(call: S3Call): Promise<S3Response> {
+function copyObject(call: S3Call): Task<S3Response> {
   const { headers, key } = call;
   const { random } = call.services;
   const asked = attributesIn(call);
@@ -159,7 +160,7 @@ function copyObject(call: S3Call): Promise<S3Response> {
   const hasNewTags = replaces(call, "x-amz-tagging-directive");
   const requested = headers.get("x-amz-checksum-algorithm");
   const conditions = writeConditions(call);
-  return fromSource(call, sealer, async (original) => {
+  return fromSource(call, sealer, function* (original) {
     const { version, named, dataKey: oldKey } = original;
     const keepsTags = !hasNewTags && mayKeepTags(call, original);
     const isTarget =
@@ -198,14 +199,14 @@ function copyObject(call: S3Call): Promise<S3Response> {
     if (isShared) {
       const { etag, checksum } = version;
       const encryption = wrapDataKey(oldKey && sealer && { sealer, key: oldKey.key }, random);
-      const done = await call.commit({
+      const done = yield* call.commit({
         ...put,
         etag,
         checksum,
         chunk: null,
         shards: [],
         inline: null,
-        digests: await digestsOfCopy(call, named.bucket, original),
+        digests: yield* digestsOfCopy(call, named.bucket, original),
         encryption,
         source,
       });
@@ -214,7 +215,7 @@ function copyObject(call: S3Call): Promise<S3Response> {
     }
     checkQuotaFor(call, key, version.size);
     const dataKey = newDataKey(sealer, random);
-    const stored = await storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
+    const stored = yield* storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
       algorithm,
       dataKey,
       isPart: false,
@@ -242,12 +243,12 @@ function rangeIn({ headers }: S3Call, size: number): ObjectRange {
 }
 
 /** Handles UploadPartCopy. The part shares a chunk if it is exactly that chunk, and neither side is encrypted. */
-function copyPart(call: S3Call): Promise<S3Response> {
+function copyPart(call: S3Call): Task<S3Response> {
   const target = partTargetOf(call);
   const { algorithm, named } = target;
   const result = ({ etag, checksum }: ObjectSums, done: CommitResult): S3Response =>
     xmlResponse("CopyPartResult", resultXml({ etag, checksum: algorithm && checksum }, done));
-  return fromSource(call, target.dataKey?.sealer ?? null, async (original) => {
+  return fromSource(call, target.dataKey?.sealer ?? null, function* (original) {
     // The upload's ACL was decided before anything was known of its source.
     if (original.isWithheld && call.bucket.isPublic && !isWithheld(call.bucket, target))
       throw new S3Error(
@@ -273,7 +274,7 @@ function copyPart(call: S3Call): Promise<S3Response> {
     const piece = isShared ? first : undefined;
     const source = { ...original.named, isShared: piece !== undefined, keepsTags: false };
     if (piece === undefined || span === undefined) {
-      const stored = await storePart(
+      const stored = yield* storePart(
         call,
         { ...target, ...ofClass },
         dataOf(call, original, range),
@@ -286,7 +287,7 @@ function copyPart(call: S3Call): Promise<S3Response> {
     const chunk = { id: span.id, size: span.size, holders: [] };
     return result(
       piece,
-      await call.commit({
+      yield* call.commit({
         kind: "part",
         ...named,
         etag,
@@ -302,8 +303,8 @@ function copyPart(call: S3Call): Promise<S3Response> {
 
 const isCopy = ({ headers }: S3Call): boolean => headers.has("x-amz-copy-source");
 
-export const putObject = (call: S3Call): Promise<S3Response> =>
+export const putObject = (call: S3Call): Task<S3Response> =>
   isCopy(call) ? copyObject(call) : receiveObject(call);
 
-export const uploadPart = (call: S3Call): Promise<S3Response> =>
+export const uploadPart = (call: S3Call): Task<S3Response> =>
   isCopy(call) ? copyPart(call) : receivePart(call);

@@ -3,6 +3,7 @@
  * versions are listed and authorised first, so a refusal deletes nothing.
  */
 
+import type { Task } from "../../../host/task.ts";
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
 import { watcherNames } from "../../metadata/feed/copies.ts";
 import { type ListQuery, listVersions } from "../../metadata/listing.ts";
@@ -32,7 +33,7 @@ export function isForced({ headers, query, caller: { signature } }: S3Call): boo
 }
 
 /** Lists what a forced delete removes. Old versions come first, so that an interruption uncovers none. */
-export async function forcedDeletions(call: S3Call, permissions: Permissions): Promise<Deletion[]> {
+export function* forcedDeletions(call: S3Call, permissions: Permissions): Task<Deletion[]> {
   const { bucket, key: target } = call;
   if (target === "" && call.read((rows) => watcherNames(rows, bucket)).length > 0)
     throw new S3Error(
@@ -40,7 +41,7 @@ export async function forcedDeletions(call: S3Call, permissions: Permissions): P
       "The bucket is the source of a watched copy, whose target could lose its objects too. End that with cairn s3 unwatch first.",
     );
   const deletions: Deletion[] = [];
-  const collect = async (prefix: string, isOneKey: boolean): Promise<void> => {
+  const collect = function* (prefix: string, isOneKey: boolean): Task {
     const limits = { countMax: FORCED_VERSIONS_MAX, costMax: SLICE_COST };
     let from: Pick<ListQuery, "marker" | "stampMarker"> = { marker: "", stampMarker: null };
     for (;;) {
@@ -56,12 +57,12 @@ export async function forcedDeletions(call: S3Call, permissions: Permissions): P
       }
       if (next === null) return;
       from = { marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
-      await yieldToLoop(call);
+      yield* yieldToLoop(call);
     }
   };
   const isFolder = target === "" || target.endsWith("/");
-  if (!isFolder) await collect(target, true);
-  await collect(isFolder ? target : `${target}/`, false);
+  if (!isFolder) yield* collect(target, true);
+  yield* collect(isFolder ? target : `${target}/`, false);
   return deletions.reverse();
 }
 

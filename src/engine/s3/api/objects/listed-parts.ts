@@ -4,7 +4,7 @@
  * which the node does other things.
  */
 import { joinBytes } from "../../../base/bytes.ts";
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { scanPages } from "../../chunks/deps.ts";
 import { encodePart, PartList } from "../../metadata/manifest.ts";
 import {
@@ -31,25 +31,23 @@ import { unquoteEtag } from "./attributes.ts";
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;
 
 /** Reads an upload's parts, but not atomically. The leader checks that the chosen ones are still there. */
-export async function uploadedParts({ services }: S3Call, upload: number): Promise<S3Part[]> {
+export function* uploadedParts({ services }: S3Call, upload: number): Task<S3Part[]> {
   const parts: S3Part[] = [];
-  await toPromise(
-    // biome-ignore lint/correctness/useYield: a page needs no waiting
-    scanPages(services.table.deps, rowKeys.partsOf(upload), function* (page) {
-      for (const { value } of page) parts.push(partRow.decode(value));
-    }),
-  );
+  yield* // biome-ignore lint/correctness/useYield: a page needs no waiting
+  scanPages(services.table.deps, rowKeys.partsOf(upload), function* (page) {
+    for (const { value } of page) parts.push(partRow.decode(value));
+  });
   return parts;
 }
 
 /** The stored parts that the request lists, after checking their order, ETags and checksums. */
-export async function matchListedParts(
+export function* matchListedParts(
   call: S3Call,
   listed: readonly XmlListItem[],
   all: Iterable<S3Part>,
-): Promise<S3Part[]> {
-  const stored = new Map(await mapInSlices(call, all, (slice) => slice.map(byNumber)));
-  const numbered = await mapInSlices(call, listed, (slice) =>
+): Task<S3Part[]> {
+  const stored = new Map(yield* mapInSlices(call, all, (slice) => slice.map(byNumber)));
+  const numbered = yield* mapInSlices(call, listed, (slice) =>
     slice.map((xml) => ({
       xml,
       number: parseS3Count("PartNumber", requiredField(xml, "Part", "PartNumber")) ?? 0,
@@ -57,7 +55,7 @@ export async function matchListedParts(
   );
   if (numbered.some(({ number }, at) => number <= (numbered[at - 1]?.number ?? -1)))
     throw new S3Error("InvalidPartOrder");
-  const parts = await mapInSlices(call, numbered, (slice) =>
+  const parts = yield* mapInSlices(call, numbered, (slice) =>
     slice.map(({ xml, number }) => checkedPart(xml, stored.get(number))),
   );
   if (parts.slice(0, -1).some(({ size }) => size < PART_BYTES_MIN))
@@ -78,11 +76,11 @@ function checkedPart(wanted: XmlListItem, part: S3Part | undefined): S3Part {
   return part;
 }
 
-export async function manifestOf(call: S3Call, parts: readonly S3Part[]): Promise<PartList> {
-  const slices = await mapInSlices(call, parts, (slice) => [joinBytes(slice.map(encodePart))]);
+export function* manifestOf(call: S3Call, parts: readonly S3Part[]): Task<PartList> {
+  const slices = yield* mapInSlices(call, parts, (slice) => [joinBytes(slice.map(encodePart))]);
   const manifest = PartList.joined(slices, parts.length);
   // Yield first: the leader, which may be this node, reads every part's row in one step.
-  if (slices.length > 1) await yieldToLoop(call);
+  if (slices.length > 1) yield* yieldToLoop(call);
   return manifest;
 }
 
@@ -92,18 +90,18 @@ export function etagOf(parts: readonly S3Part[]): string {
 }
 
 /** Computes a multipart object's checksum. Without a declared algorithm, all parts must have the same CRC type. */
-export async function objectChecksum(
+export function* objectChecksum(
   call: S3Call,
   upload: Upload,
   parts: readonly S3Part[],
-): Promise<Checksum | null> {
+): Task<Checksum | null> {
   const name = upload.algorithm || parts[0]?.checksum?.algorithm;
   if (name === undefined || parts.some(({ checksum }) => checksum?.algorithm !== name)) return null;
   const algorithm = parseAlgorithm(name);
   if (upload.algorithm !== "" && !upload.isFullObject)
     return { algorithm, value: compositeChecksum(algorithm, parts) };
   if (!isCrc(algorithm)) return null;
-  const slices = await mapInSlices(call, parts, (slice) => [
+  const slices = yield* mapInSlices(call, parts, (slice) => [
     {
       size: slice.reduce((sum, { size }) => sum + size, 0),
       checksum: { algorithm, value: combinedCrcOf(algorithm, slice) },

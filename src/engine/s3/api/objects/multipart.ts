@@ -3,6 +3,7 @@
  * object's ETag and checksum, so that the leader only has to check that no part changed since.
  */
 
+import { catching, type Task } from "../../../host/task.ts";
 import type { CommandOf, CopySource } from "../../metadata/commands.ts";
 import { parseUploadId, uploadIdOf } from "../../metadata/format.ts";
 import { manifestRow } from "../../metadata/manifest.ts";
@@ -81,7 +82,7 @@ export function openUpload(call: S3Call, id: number): Upload {
   return upload;
 }
 
-export async function createUpload(call: S3Call): Promise<S3Response> {
+export function* createUpload(call: S3Call): Task<S3Response> {
   const { headers, key, bucketName } = call;
   const [name, type] = [
     headers.get(checksumHeaderOf("algorithm")),
@@ -101,10 +102,10 @@ export async function createUpload(call: S3Call): Promise<S3Response> {
     conditions: (conditions.ifMatch ?? conditions.ifNoneMatch) === null ? null : conditions,
     algorithm: algorithm ?? "",
     isFullObject,
-    isReducedAsked: await asksReducedUpload(call),
+    isReducedAsked: yield* asksReducedUpload(call),
     encryption: wrapDataKey(newDataKey(sealer, random), random),
   };
-  const { stamp } = await call.commit({ kind: "begin", ...call.inBucket, key, ...upload });
+  const { stamp } = yield* call.commit({ kind: "begin", ...call.inBucket, key, ...upload });
   setEncryptionHeaders(call, sealer);
   if (algorithm !== null) {
     call.responseHeaders[checksumHeaderOf("algorithm")] = algorithm;
@@ -153,7 +154,7 @@ export function storePart(
   data: BodySource,
   size: number,
   source: CopySource | null,
-): Promise<StoredObject> {
+): Task<StoredObject> {
   if (algorithm !== null && (data.algorithm ?? algorithm) !== algorithm)
     throw new S3Error("InvalidRequest", `The upload was created for ${algorithm} checksums.`);
   checkQuota(
@@ -178,10 +179,10 @@ export function storePart(
   });
 }
 
-export async function receivePart(call: S3Call): Promise<S3Response> {
+export function* receivePart(call: S3Call): Task<S3Response> {
   const target = partTargetOf(call);
   const payload = dataPayload(call);
-  const { etag, checksum } = await storePart(call, target, payload, payload.length ?? 0, null);
+  const { etag, checksum } = yield* storePart(call, target, payload, payload.length ?? 0, null);
   const shown = (target.algorithm ?? payload.algorithm) && checksum;
   const sums = shown === null ? {} : { [checksumHeaderOf(shown.algorithm)]: shown.value };
   return { status: 200, headers: { etag: `"${etag}"`, ...sums } };
@@ -202,22 +203,22 @@ function checkObject({ headers }: S3Call, checksum: Checksum | null, size: numbe
     );
 }
 
-export async function completeUpload(call: S3Call): Promise<S3Response> {
+export function* completeUpload(call: S3Call): Task<S3Response> {
   const id = uploadIn(call);
-  const { items } = await readLongList(call, "CompleteMultipartUpload");
-  return retryOnRace(call, "A part was replaced during the completion.", () =>
+  const { items } = yield* readLongList(call, "CompleteMultipartUpload");
+  return yield* retryOnRace(call, "A part was replaced during the completion.", () =>
     completeListed(call, id, items),
   );
 }
 
-async function completeListed(
+function* completeListed(
   call: S3Call,
   id: number,
   listed: readonly XmlListItem[],
-): Promise<S3Response> {
+): Task<S3Response> {
   const { key, bucket } = call;
   const uploadKey = rowKeys.upload(bucket.id, key, id);
-  const stored = call.read((rows) => rows.has(uploadKey)) ? await uploadedParts(call, id) : [];
+  const stored = call.read((rows) => rows.has(uploadKey)) ? yield* uploadedParts(call, id) : [];
   const upload = call.read((rows) => rows.get(uploadKey, uploadRow));
   if (upload === null) {
     const { completed, kept } = call.read((rows) => ({
@@ -227,7 +228,7 @@ async function completeListed(
     const isRepeat = completed?.bucket === bucket.id && completed.key === key;
     if (
       !isRepeat ||
-      (kept && etagOf(await matchListedParts(call, listed, kept.parts)) !== completed.etag)
+      (kept && etagOf(yield* matchListedParts(call, listed, kept.parts)) !== completed.etag)
     )
       throw new S3Error("NoSuchUpload");
     if (completed.versionId !== "") call.responseHeaders["x-amz-version-id"] = completed.versionId;
@@ -236,8 +237,8 @@ async function completeListed(
   checkCustomerKey(call, upload.encryption);
   checkSameLocks(call.headers, upload);
   using _ = startKeepAlive(call, upload.encryption);
-  const parts = await matchListedParts(call, listed, stored);
-  const result = { etag: etagOf(parts), checksum: await objectChecksum(call, upload, parts) };
+  const parts = yield* matchListedParts(call, listed, stored);
+  const result = { etag: etagOf(parts), checksum: yield* objectChecksum(call, upload, parts) };
   const size = parts.reduce((sum, part) => sum + part.size, 0);
   checkObject(call, result.checksum, size);
   const type = call.headers.get(checksumHeaderOf("type"));
@@ -248,18 +249,17 @@ async function completeListed(
     );
   const named = { ...call.inBucket, key, upload: id };
   const conditions = writeConditions(call);
-  const digests = call.audit() && (await digestsOfParts(call.services, upload, parts));
-  await call
-    .commit({
-      kind: "complete",
-      ...named,
-      parts: await manifestOf(call, parts),
-      ...result,
-      ...conditions,
-      digests,
-      agreedMs: null,
-    })
-    .catch(rethrowAsRace("InvalidPart"));
+  const digests = call.audit() && (yield* digestsOfParts(call.services, upload, parts));
+  const committing = call.commit({
+    kind: "complete",
+    ...named,
+    parts: yield* manifestOf(call, parts),
+    ...result,
+    ...conditions,
+    digests,
+    agreedMs: null,
+  });
+  yield* catching(committing, rethrowAsRace("InvalidPart"));
   setEncryptionHeaders(call, upload.encryption);
   return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }
@@ -290,8 +290,8 @@ function completion(
   );
 }
 
-export async function abortUpload(call: S3Call): Promise<S3Response> {
-  await call.commit({ kind: "abort", ...call.inBucket, key: call.key, upload: uploadIn(call) });
+export function* abortUpload(call: S3Call): Task<S3Response> {
+  yield* call.commit({ kind: "abort", ...call.inBucket, key: call.key, upload: uploadIn(call) });
   return NO_CONTENT();
 }
 

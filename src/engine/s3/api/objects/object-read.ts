@@ -3,6 +3,7 @@
  * version of the metadata. The first block is read and verified before the status line is sent.
  */
 
+import type { Task } from "../../../host/task.ts";
 import { type LocatedVersion, locateData } from "../../chunks/transfer/reader.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import {
@@ -166,7 +167,7 @@ function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<stri
 }
 
 /** Handles GetObject and HeadObject. */
-export async function getObject(call: S3Call): Promise<S3Response> {
+export function* getObject(call: S3Call): Task<S3Response> {
   const found = targetVersion(call);
   const needsData = call.request.method !== "HEAD" || call.query.has("partNumber");
   const opened = needsData ? withData(call, found) : { ...found, parts: null, inline: null };
@@ -201,7 +202,7 @@ export async function getObject(call: S3Call): Promise<S3Response> {
   const status = isPartial ? 206 : 200;
   if (call.request.method === "HEAD" || length === 0) return { status, headers };
   const reading = prepareRead(call.services, opened, range, dataKey?.key ?? null);
-  return { status, headers, ...(await responseBodyOf(call, reading)) };
+  return { status, headers, ...(yield* responseBodyOf(call, reading)) };
 }
 
 export const getObjectTagging = (call: S3Call): S3Response =>

@@ -4,6 +4,7 @@
  */
 
 import { utf8 } from "../../../base/bytes.ts";
+import type { Task } from "../../../host/task.ts";
 import { DELETE_COUNT_MAX } from "../../../wire/s3-messages.ts";
 import { NO_RESULT } from "../../metadata/change.ts";
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
@@ -64,7 +65,7 @@ export function storeObject(
   source: BodySource,
   attributes: Attributes,
   headers: S3Call["headers"] = call.headers,
-): Promise<StoredObject> {
+): Task<StoredObject> {
   const { random } = call.services;
   const dataKey = newDataKey(wrappingKeyFor(call, headers), random);
   const fixed = {
@@ -85,11 +86,11 @@ export function storeObject(
   });
 }
 
-export async function receiveObject(call: S3Call): Promise<S3Response> {
+export function* receiveObject(call: S3Call): Task<S3Response> {
   const attributes = attributesIn(call);
   const payload = dataPayload(call);
   checkQuotaFor(call, call.key, payload.length ?? 0);
-  const stored = await storeObject(call, call.key, payload, attributes);
+  const stored = yield* storeObject(call, call.key, payload, attributes);
   const { etag, checksum, size, done } = stored;
   const expiration = expirationHeader(call, {
     size,
@@ -116,7 +117,7 @@ function conditional(base: Deletion, etag: Given, size: Given, modified: Given):
   };
 }
 
-export async function deleteObject(call: S3Call): Promise<S3Response> {
+export function* deleteObject(call: S3Call): Task<S3Response> {
   const { headers, key, query } = call;
   const item = conditional(
     deletionOf(key, checkVersionId(query.get("versionId"))),
@@ -127,10 +128,10 @@ export async function deleteObject(call: S3Call): Promise<S3Response> {
   if (isForced(call)) {
     if ((item.versionId ?? item.ifMatch ?? item.ifSize ?? item.ifModifiedS) !== null)
       throw new S3Error("InvalidArgument", "A forced delete takes no version and no condition.");
-    await deleteByForce(call);
+    yield* deleteByForce(call);
     return NO_CONTENT();
   }
-  const [result] = await deleteAll(call, new Permissions(call), [item]);
+  const [result] = yield* deleteAll(call, new Permissions(call), [item]);
   if (result?.error !== "") throw leaderError(result?.error ?? "");
   if (result.versionId !== "") call.responseHeaders["x-amz-version-id"] = result.versionId;
   if (result.isMarker) call.responseHeaders["x-amz-delete-marker"] = "true";
@@ -138,9 +139,9 @@ export async function deleteObject(call: S3Call): Promise<S3Response> {
 }
 
 /** Deletes every version at and below the request's key, or in its bucket. */
-export async function deleteByForce(call: S3Call): Promise<void> {
+export function* deleteByForce(call: S3Call): Task {
   const permissions = new Permissions(call);
-  const results = await deleteAll(call, permissions, await forcedDeletions(call, permissions));
+  const results = yield* deleteAll(call, permissions, yield* forcedDeletions(call, permissions));
   const failed = results.find(({ error }) => error !== "");
   if (failed !== undefined) throw leaderError(failed.error);
 }
@@ -163,20 +164,20 @@ function deletionIn(permissions: Permissions, object: XmlListItem): Deletion | S
  * Deletes the items, and returns a result for each. Adjacent items share a command if they agree on
  * bypassing governance retention. The leader may stop early, and is then sent the rest.
  */
-async function deleteAll(
+function* deleteAll(
   call: S3Call,
   permissions: Permissions,
   all: readonly Deletion[],
-): Promise<CommitResult["items"]> {
+): Task<CommitResult["items"]> {
   const results: CommitResult["items"][number][] = [];
-  const bypassing = await mapInSlices(
+  const bypassing = yield* mapInSlices(
     call,
     all,
     (slice) => slice.map(({ key }) => permissions.bypassesGovernance(key)),
     ({ key }) => key,
   );
   while (results.length < all.length) {
-    if (results.length > 0) await yieldToLoop(call);
+    if (results.length > 0) yield* yieldToLoop(call);
     const [rest, bypasses = null] = [all.slice(results.length), bypassing[results.length]];
     let length = 0;
     const end = rest.findIndex(({ key }, at) => {
@@ -187,7 +188,7 @@ async function deleteAll(
     const items = end < 0 ? rest : rest.slice(0, end);
     try {
       const command = { ...call.inBucket, items, bypasses, agreedMs: null, via: viaOf(call) };
-      results.push(...(await call.commit({ kind: "delete", ...command })).items);
+      results.push(...(yield* call.commit({ kind: "delete", ...command })).items);
     } catch (thrown) {
       // Once some keys are deleted, the request as a whole can no longer be refused.
       const error = results.length === 0 ? undefined : asS3Error(thrown)?.code;
@@ -199,17 +200,17 @@ async function deleteAll(
 }
 
 /** Handles DeleteObjects, and authorises each key separately. */
-export async function deleteObjects(call: S3Call): Promise<S3Response> {
-  const { items: objects, isQuiet } = await readLongList(call, "Delete");
+export function* deleteObjects(call: S3Call): Task<S3Response> {
+  const { items: objects, isQuiet } = yield* readLongList(call, "Delete");
   const permissions = new Permissions(call);
-  const conditions = await mapInSlices(
+  const conditions = yield* mapInSlices(
     call,
     objects,
     (slice) => slice.map((object) => ({ object, item: deletionIn(permissions, object) })),
     (object) => object["Key"],
   );
   const items = conditions.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
-  const results = (await deleteAll(call, permissions, items)).values();
+  const results = (yield* deleteAll(call, permissions, items)).values();
   const lineOf = ({ object, item }: (typeof conditions)[number]): string => {
     const named = leaf("Key", object["Key"]) + leaf("VersionId", object["VersionId"]);
     const result = item instanceof S3Error ? undefined : results.next().value;
@@ -220,20 +221,20 @@ export async function deleteObjects(call: S3Call): Promise<S3Response> {
     const marker = leaf("DeleteMarker", true) + leaf("DeleteMarkerVersionId", result.versionId);
     return isQuiet ? "" : element("Deleted", named, result.isMarker ? marker : "");
   };
-  const lines = await mapInSlices(
+  const lines = yield* mapInSlices(
     call,
     conditions,
     (slice) => [utf8(slice.map(lineOf).join(""))],
     ({ object }) => object["Key"],
   );
   const document = xmlBytes("DeleteResult", lines);
-  if (document.length > LONG_RESULT_LENGTH) await yieldToLoop(call);
+  if (document.length > LONG_RESULT_LENGTH) yield* yieldToLoop(call);
   return documentResponse(document);
 }
 
-async function setTags(call: S3Call, tags: NameValues): Promise<void> {
+function* setTags(call: S3Call, tags: NameValues): Task {
   const versionId = checkVersionId(call.query.get("versionId"));
-  await call.commit({
+  yield* call.commit({
     kind: "tag",
     ...call.inBucket,
     key: call.key,
@@ -243,17 +244,17 @@ async function setTags(call: S3Call, tags: NameValues): Promise<void> {
   });
 }
 
-export async function putObjectTagging(call: S3Call): Promise<S3Response> {
-  const tags = tagsIn(await call.xml("Tagging"));
+export function* putObjectTagging(call: S3Call): Task<S3Response> {
+  const tags = tagsIn(yield* call.xml("Tagging"));
   const permissions = new Permissions(call, { headers: withTags(new Map(), tags) });
   const named = { key: call.key, versionId: call.query.get("versionId") };
   permissions.require({ action: "PutObjectTagging", ...named });
   if (tags.length === 0) permissions.requireNoDeny({ action: "DeleteObjectTagging", ...named });
-  await setTags(call, tags);
+  yield* setTags(call, tags);
   return { status: 200, headers: {} };
 }
 
-export async function deleteObjectTagging(call: S3Call): Promise<S3Response> {
-  await setTags(call, []);
+export function* deleteObjectTagging(call: S3Call): Task<S3Response> {
+  yield* setTags(call, []);
   return NO_CONTENT();
 }

@@ -6,6 +6,7 @@
  */
 
 import { fromBase64, fromUtf8, utf8 } from "../../../base/bytes.ts";
+import type { Task } from "../../../host/task.ts";
 import type { AccessKey } from "../../policy/keys.ts";
 import { checksumHeaders, checksumIn } from "../../protocol/checksums.ts";
 import { S3Error } from "../../protocol/errors.ts";
@@ -143,14 +144,14 @@ function headersOf(fields: Fields): Map<string, string> {
   return headers;
 }
 
-export async function postObject(call: S3Call): Promise<S3Response> {
+export function* postObject(call: S3Call): Task<S3Response> {
   const { bucketName: bucket } = call;
   const form = new MultipartForm(call.request);
-  await form.readFields();
+  yield* form.readFields();
   const { fields } = form;
   const key = checkKey(required(fields, "key").replaceAll(/\$\{filename\}/g, () => form.filename));
   if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
-  const nowMs = await timeForExpiry(call);
+  const nowMs = yield* timeForExpiry(call);
   authenticate(call, fields, nowMs);
   const sizes = checkPolicy(new Map([...fields, ["bucket", bucket], ["key", key]]), nowMs);
   const tagging = fields.get("tagging");
@@ -168,7 +169,7 @@ export async function postObject(call: S3Call): Promise<S3Response> {
   refuseUnsupported({ method: "POST", headers: given }, []);
   const attributes = attributesIn(call, given, key);
   const checks = { ...sizes, checksum: checksumIn(given), md5: given.get("content-md5") ?? null };
-  const stored = await storeObject(call, key, formFileSource(form, checks), attributes, given);
+  const stored = yield* storeObject(call, key, formFileSource(form, checks), attributes, given);
   const etag = `"${stored.etag}"`;
   const location = call.urlOf(key);
   const headers = { etag, location, ...checksumHeaders(stored.checksum) };

@@ -3,7 +3,7 @@
  * class, and no copy is weaker than its source unless its request says so (docs/reference/s3-api.md).
  */
 
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import { rowKeys } from "../../metadata/schema.ts";
 import { S3Error } from "../../protocol/errors.ts";
@@ -31,7 +31,7 @@ export const isReducedCopy = (call: S3Call, source: { readonly isReduced: boolea
   isReducedWrite(call, call.headers) && (source.isReduced || call.headers.has(CLASS_HEADER));
 
 /** Whether a new upload records that its request named the reduced class. Older formats cannot, so those count as unasked. */
-export async function asksReducedUpload(call: S3Call): Promise<boolean> {
+export function* asksReducedUpload(call: S3Call): Task<boolean> {
   if (!call.headers.has(CLASS_HEADER) || !isReducedWrite(call, call.headers)) return false;
-  return toPromise(call.services.table.upgrader.allows(ACCESS_FORMAT));
+  return yield* call.services.table.upgrader.allows(ACCESS_FORMAT);
 }

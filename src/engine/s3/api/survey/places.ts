@@ -1,6 +1,7 @@
 /**
  * The places that a survey of access asks about, and the objects in them that have an ACL of their own.
  */
+import type { Task } from "../../../host/task.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import { nextRowKey, type S3Rows } from "../../metadata/rows.ts";
 import { type Bucket, keyParts, objectRow, rowKeys } from "../../metadata/schema.ts";
@@ -54,11 +55,7 @@ export function typedPlace(
 }
 
 /** Fills in `ownAcls` from at most `countMax` objects. Returns false if the place has more. */
-export async function findOwnAcls(
-  call: S3Call,
-  place: SurveyedPlace,
-  countMax: number,
-): Promise<boolean> {
+export function* findOwnAcls(call: S3Call, place: SurveyedPlace, countMax: number): Task<boolean> {
   const { name, bucket, prefix, isObject } = place;
   if (isObject || call.peek((rows) => effectiveAcl(rows, bucket, "public-read")) === "private")
     return true;
@@ -82,6 +79,6 @@ export async function findOwnAcls(
     const last = page[PAGE_ROWS - 1];
     if (count > countMax || last === undefined) return count <= countMax;
     from = nextRowKey(last.key);
-    await yieldToLoop(call);
+    yield* yieldToLoop(call);
   }
 }

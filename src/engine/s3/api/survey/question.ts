@@ -1,7 +1,7 @@
 /**
  * Reads the question of a survey of access, and decides how much of the answer its caller may see.
  */
-import { toPromise } from "../../../host/task.ts";
+import type { Task } from "../../../host/task.ts";
 import { readDirectory } from "../../identity/edit.ts";
 import { bucketRow, keyParts, prefixes } from "../../metadata/schema.ts";
 import { S3Error } from "../../protocol/errors.ts";
@@ -84,7 +84,7 @@ function explainedAmong(
   return explained;
 }
 
-export async function readQuestion(call: S3Call, fields: Fields): Promise<Question> {
+export function* readQuestion(call: S3Call, fields: Fields): Task<Question> {
   const gaps: string[] = [];
   const isAdmin = (["admin:ListUsers", "admin:ListServiceAccounts"] as const).every(
     (action) => accountEffect(call, action) === "allow",
@@ -112,7 +112,7 @@ export async function readQuestion(call: S3Call, fields: Fields): Promise<Questi
     return { ...question, draft, holders: [STRANGER] };
   if (!isAdmin && as === null)
     return { ...question, draft, holders: [STRANGER], gaps: [...gaps, HIDDEN_HOLDERS] };
-  const directory = await toPromise(readDirectory(call.services));
+  const directory = yield* readDirectory(call.services);
   const known = allHolders(directory);
   if (change !== null && !isOfBucket) draft = identityDraft(change, directory);
   if (as === null) {

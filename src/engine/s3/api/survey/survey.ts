@@ -2,8 +2,10 @@
  * `POST /?cairn-access`: who may do what in some places, why, and what a change would make of that. Each
  * verdict comes from `Permissions`, which also decides real requests. Nothing is ever written.
  */
+
 import { lenientText } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
+import { catching, type Task } from "../../../host/task.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import type { S3Response } from "../../protocol/request.ts";
@@ -33,14 +35,14 @@ const CHANGES_MAX = 2_000;
 const CELLS_MAX = 100_000;
 const DRAFT_REFUSALS: readonly string[] = ["USAGE", "NOT_FOUND", "NOT_ALLOWED", "S3_CONFLICT"];
 
-export async function surveyAccess(call: S3Call): Promise<S3Response> {
-  const fields = new Fields(lenientText(await call.payload(LONG_XML_BYTES_MAX).bytes()));
-  await fetchAgreedTime(call);
-  const question = await readQuestion(call, fields).catch((error: unknown) => {
+export function* surveyAccess(call: S3Call): Task<S3Response> {
+  const fields = new Fields(lenientText(yield* call.payload(LONG_XML_BYTES_MAX).bytes()));
+  yield* fetchAgreedTime(call);
+  const question = yield* catching(readQuestion(call, fields), (error) => {
     const isOfDraft = error instanceof EngineError && DRAFT_REFUSALS.includes(error.code);
     throw isOfDraft ? new S3Error("InvalidArgument", error.message) : error;
   });
-  return jsonResponse(await new Survey(call, question).run());
+  return jsonResponse(yield* new Survey(call, question).run());
 }
 
 /** Yields each place with each holder, and the list in `answers` that takes the result. */
@@ -68,7 +70,7 @@ class Survey {
     this.question = question;
   }
 
-  async run(): Promise<AccessAnswer> {
+  *run(): Task<AccessAnswer> {
     const { call, question } = this;
     const { deps } = call.services.table;
     const untilMs = deps.monotonicMs() + SURVEY_MS_MAX;
@@ -80,9 +82,9 @@ class Survey {
     const places: PlaceAccess[] = [];
     const work = pairsOf(question, places);
     for (const place of question.places)
-      if (isSpent() || !(await findOwnAcls(call, place, objectsMax)))
+      if (isSpent() || !(yield* findOwnAcls(call, place, objectsMax)))
         this.gaps.add("Some objects were not looked at, and may have an ACL of their own.");
-    for (let next = work.next(); !next.done; await yieldToLoop(call)) {
+    for (let next = work.next(); !next.done; yield* yieldToLoop(call)) {
       if (isSpent()) {
         this.gaps.add("There was too much to judge. Ask about one bucket, or one key.");
         break;
