@@ -26,6 +26,7 @@ import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
 import { etcdExperiments } from "../test/kv/etcd/experiments.ts";
 import { labExperiments } from "../test/lab/experiments.ts";
+import { livesExperiment } from "../test/lives/experiment.ts";
 import { runArm64 } from "../test/node/arm64-run.ts";
 import { runInstall } from "../test/node/install/guest-run.ts";
 import { runLanes } from "../test/node/lanes-run.ts";
@@ -289,6 +290,7 @@ const experiments: readonly Experiment[] = [
   ...backupExperiments(outcomeOf),
   ...labExperiments(outcomeOf),
   containersExperiment,
+  livesExperiment,
   csiExperiment,
   {
     name: "csi-guest",

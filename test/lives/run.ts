@@ -1,0 +1,107 @@
+/** Runs a life in namespaces of its own, shrinks one that fails, and writes its script. */
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { SHORT_RUN_SETTINGS } from "../../scripts/tests/runtime.ts";
+import type { Failure } from "./life.ts";
+import type { Plan, PlannedStep } from "./plan.ts";
+import { PRELUDE } from "./shell.ts";
+
+const UNSHARE = "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc";
+export const TOOLS = ["ip", "jq", "curl", "qemu-io", "minio", "mc"];
+const PATH = `${process.env["PATH"]}:/usr/sbin`;
+/** No life takes this long unless one of its lines hangs. */
+const LIFE_MS_MAX = 30 * 60_000;
+
+export const canLive = (): boolean =>
+  TOOLS.every((tool) => Bun.which(tool, { PATH }) !== null) &&
+  Bun.spawnSync([...UNSHARE.split(" "), "true"]).success;
+
+export type Binaries = { readonly binary: string; readonly last?: string | undefined };
+
+export type LifeRecord = {
+  /** The steps that applied. */
+  readonly steps: readonly PlannedStep[];
+  readonly failures: readonly Failure[];
+  readonly script: readonly string[];
+  /** The end of each process's output, if a promise was broken. */
+  readonly logs: string;
+  readonly cpuSeconds: number;
+};
+
+export async function runLife(plan: Plan, { binary, last }: Binaries): Promise<LifeRecord> {
+  const folder = mkdtempSync(join(tmpdir(), "cairn-life-"));
+  try {
+    const child = Bun.spawn(
+      [...UNSHARE.split(" "), process.execPath, join(import.meta.dir, "child-life.ts")],
+      {
+        cwd: folder,
+        env: {
+          PATH,
+          ...SHORT_RUN_SETTINGS,
+          CAIRN: resolve(binary),
+          ...(last && { LAST_CAIRN: resolve(last) }),
+        },
+        stdin: new Blob([JSON.stringify(plan)]),
+        stderr: "pipe",
+        timeout: LIFE_MS_MAX,
+        killSignal: "SIGKILL",
+      },
+    );
+    const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+    if ((await child.exited) !== 0)
+      throw new Error(`the life of seed ${plan.founding.seed} broke off: ${stderr}`);
+    return JSON.parse(stdout) as LifeRecord;
+  } finally {
+    rmSync(folder, { recursive: true });
+  }
+}
+
+/** Failures with the same text count as one. */
+export const signatureOf = ({ promise, kind, step }: Failure): string =>
+  `${promise}: ${kind}, after "${step}"`;
+
+export type Failed = { readonly record: LifeRecord; readonly failure: Failure };
+
+/**
+ * Leaves out steps as long as the same failure comes: first a third of them, and at last single ones.
+ * Each try is a life, so there are at most `triesMax`.
+ */
+export async function shrink(
+  plan: Plan,
+  failed: Failed,
+  triesMax: number,
+  run: (plan: Plan) => Promise<LifeRecord>,
+): Promise<Failed> {
+  let best = failed;
+  const stepsOf = ({ record, failure }: Failed): PlannedStep[] => record.steps.slice(0, failure.at);
+  let tries = 0;
+  const tryWithout = async (omitted: readonly PlannedStep[]): Promise<void> => {
+    const steps = stepsOf(best).filter((step) => !omitted.some(({ seed }) => seed === step.seed));
+    if (steps.length === stepsOf(best).length || tries++ >= triesMax) return;
+    const record = await run({ ...plan, steps, stepCount: steps.length });
+    const failure = record.failures.find(
+      (each) => signatureOf(each) === signatureOf(failed.failure),
+    );
+    if (failure !== undefined) best = { record, failure };
+  };
+  for (let size = Math.ceil(failed.failure.at / 3); tries < triesMax; size = Math.ceil(size / 2)) {
+    const steps = stepsOf(best).slice(0, best.failure.step === "the end" ? undefined : -1);
+    for (let end = steps.length; end > 0; end -= size)
+      await tryWithout(steps.slice(Math.max(0, end - size), end));
+    if (size <= 1) break;
+  }
+  return best;
+}
+
+/** A script that repeats the life up to its failure, and ends with the request that shows it. */
+export const scriptOf = ({ record, failure }: Failed): string =>
+  [
+    "#!/bin/bash",
+    `# ${signatureOf(failure)}. Run it as: CAIRN=/PATH/OF/cairn bash FILE`,
+    `[ $$ = 1 ] || exec ${UNSHARE} bash "$(realpath "$0")"`,
+    'cd "$(mktemp -d)"',
+    readFileSync(PRELUDE, "utf8"),
+    ...record.script.slice(0, failure.lineCount),
+    "",
+  ].join("\n");

@@ -1,0 +1,207 @@
+/** The machines of one cluster: their addresses, their disks, and the lines that start their nodes. */
+import { shellQuote } from "../../src/engine/base/text.ts";
+import { type Key, patiently, send, sendWithToken } from "./requests.ts";
+import { errorLineOf, type Shell } from "./shell.ts";
+
+/** As in prelude.sh. */
+export const ADMIN_TOKEN = "the-secret-of-this-life-0123456789";
+const NAMES = "abcdefghijklmnopqrstuvwxyz";
+const PORTS = { admin: 7102, log: 7103, nbd: 7104, s3: 7105 } as const;
+
+/** How the nodes are started. A `prepared` directory comes from `node init`, `node add` or `node replace`. */
+export type Style = "server" | "single" | "peers" | "prepared";
+
+export type Machine = {
+  readonly name: string;
+  readonly host: string;
+  /** The name of its process, and the mount point of its disk. */
+  readonly id: string;
+  /** The node's directory, which a restore may put below the disk's top. */
+  dir: string;
+  zone: string | null;
+  hasDataDisk: boolean;
+  isUp: boolean;
+  isFull: boolean;
+};
+
+/** The access that the settings of every node declare. */
+export type Declared = {
+  key: Key | null;
+  /** Whether each bucket is public. */
+  readonly buckets: Map<string, boolean>;
+  readonly users: Map<string, { secret: string; policies: string[] }>;
+};
+
+/** The manual's steps do not lead on from here, so the life ends. */
+export class Stuck extends Error {}
+
+export class Site {
+  readonly name: string;
+  style: Style;
+  machines: Machine[] = [];
+  readonly declared: Declared = { key: null, buckets: new Map(), users: new Map() };
+  root: Key = { accessKey: "", secretKey: "" };
+  private readonly network: string;
+  private readonly shell: Shell;
+  private machineCount = 0;
+  private turn = 0;
+  private exported = "";
+  private variablesLine = "";
+
+  constructor(shell: Shell, name: "east" | "west", style: Style) {
+    this.shell = shell;
+    this.name = name;
+    this.style = style;
+    this.network = name === "east" ? "127.0.1" : "127.0.2";
+  }
+
+  get up(): Machine[] {
+    return this.machines.filter(({ isUp }) => isUp);
+  }
+
+  get isWhole(): boolean {
+    return this.machines.every(({ isUp, isFull }) => isUp && !isFull);
+  }
+
+  get peers(): string {
+    return this.machines.map(({ name, host }) => `${name}=${host}`).join();
+  }
+
+  /** The address of a port, at each running node in turn. */
+  url(port: keyof typeof PORTS, machine = this.up[this.turn++ % this.up.length]): string {
+    return `${port === "nbd" ? "nbd" : "http"}://${machine?.host}:${PORTS[port]}`;
+  }
+
+  async addMachine(zone: string | null = null): Promise<Machine> {
+    const name = NAMES.charAt(this.machineCount++);
+    const [id, host] = [`${this.name}-${name}`, `${this.network}.${this.machineCount}`];
+    const machine = {
+      name,
+      host,
+      id,
+      dir: id,
+      zone,
+      hasDataDisk: false,
+      isUp: false,
+      isFull: false,
+    };
+    this.machines.push(machine);
+    await this.replaceDisks(machine);
+    return machine;
+  }
+
+  /** Forgets all machines, whose nodes have stopped. */
+  abandon(): void {
+    this.machines = [];
+    this.machineCount = 0;
+  }
+
+  async replaceDisks(machine: Machine): Promise<void> {
+    await this.must(`disk ${machine.id}${machine.hasDataDisk ? `; disk ${machine.id}.data` : ""}`);
+    machine.dir = machine.id;
+    machine.isFull = false;
+  }
+
+  /** Starts the nodes, and waits until all that run serve. */
+  async start(...machines: Machine[]): Promise<void> {
+    const variables = `${this.name}=(${this.variables()})`;
+    if (variables !== this.variablesLine) await this.shell.run(variables);
+    this.variablesLine = variables;
+    for (const machine of machines) {
+      await this.shell.run(`start ${machine.id} ${this.startLine(machine)}`);
+      machine.isUp = true;
+    }
+    await this.serves();
+  }
+
+  async serves(): Promise<void> {
+    await this.direct();
+    for (const machine of this.up) {
+      const url = `${this.url("admin", machine)}/health`;
+      const ask = async (): Promise<number> => {
+        const { status } = await send(url);
+        const hasEnded =
+          status === 0 && (await this.shell.ask(`signal 0 ${machine.id}`)).status !== 0;
+        return hasEnded ? -1 : status;
+      };
+      if ((await patiently(ask, (status) => status === 200 || status === -1)) === 200) continue;
+      const log = await this.shell.ask(`tail -n 6 logs/${machine.id}`);
+      throw new Stuck(`${machine.id} does not serve: ${errorLineOf(log)}`);
+    }
+    const urls = this.up.map((machine) => `${this.url("admin", machine)}/health`);
+    this.shell.note(`for url in ${urls.join(" ")}; do eventually curl -f $url; done`);
+    await this.fetchRoot();
+  }
+
+  async stop(how: "stop" | "crash", ...machines: Machine[]): Promise<void> {
+    await this.shell.run(`${how} ${machines.map(({ id }) => id).join(" ")}`);
+    for (const machine of machines) machine.isUp = false;
+    await this.direct();
+  }
+
+  /** Restarts every node, one after the other. */
+  async restart(): Promise<void> {
+    for (const machine of this.up) {
+      await this.stop("stop", machine);
+      await this.start(machine);
+    }
+  }
+
+  /** Fetches the root key, as `cairn env` does. */
+  async fetchRoot(): Promise<void> {
+    const ask = () => sendWithToken(ADMIN_TOKEN, `${this.url("admin")}/s3/access`);
+    const { status, body } = await patiently(ask, (answer) => answer.status === 200);
+    if (status !== 200) throw new Stuck(`${this.name} gives no root key: ${body}`);
+    this.root = JSON.parse(String(body)) as Key;
+  }
+
+  /** Runs a line without which the manual's procedure cannot go on. */
+  async must(line: string): Promise<string> {
+    const ran = await this.shell.run(line);
+    if (ran.status !== 0) throw new Stuck(`\`${line}\` fails: ${errorLineOf(ran)}`);
+    return ran.stdout;
+  }
+
+  /** Points the commands at the running nodes of the first site. */
+  async direct(): Promise<void> {
+    const urls = this.up.map((machine) => this.url("admin", machine)).join();
+    if (this.name !== "east" || urls === "" || urls === this.exported) return;
+    this.exported = urls;
+    await this.shell.run(`export CAIRN_CLUSTER=${urls}`);
+  }
+
+  private startLine(machine: Machine): string {
+    const { name, host, id, dir, zone, hasDataDisk } = machine;
+    const variables = `"\${${this.name}[@]}"`;
+    if (this.style === "server") {
+      const usual = `CAIRN_LISTEN=${host} CAIRN_SECRET_FILE=secret MINIO_BROWSER=off`;
+      return `env ${variables} ${usual} cairn server ${id} --address ${host}:${PORTS.s3}`;
+    }
+    const founding = {
+      single: "--single",
+      peers: `--name ${name} --peers ${this.peers} --tls off`,
+      prepared: "",
+    }[this.style];
+    const words = [
+      `env ${variables} cairn node run --dir ${dir} ${founding} --listen ${host} --secret-file secret --config short.toml`,
+      ...(zone === null ? [] : ["--zone", zone]),
+      ...(hasDataDisk ? [`--data-dirs "$PWD/${id}.data"`] : []),
+    ];
+    return words.join(" ");
+  }
+
+  private variables(): string {
+    const { key, buckets, users } = this.declared;
+    const [user, password] =
+      this.style === "server"
+        ? ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"]
+        : ["CAIRN_S3_ACCESS_KEY", "CAIRN_S3_SECRET_KEY"];
+    const list = Array.from(buckets, ([name, isPublic]) => (isPublic ? `${name}:public` : name));
+    const identities = shellQuote(JSON.stringify({ users: Object.fromEntries(users) }));
+    return [
+      ...(key === null ? [] : [`${user}=${key.accessKey} ${password}=${key.secretKey}`]),
+      ...(buckets.size === 0 ? [] : [`CAIRN_S3_BUCKETS=${list.join()}`]),
+      ...(users.size === 0 ? [] : [`CAIRN_S3_IDENTITIES=${identities}`]),
+    ].join(" ");
+  }
+}

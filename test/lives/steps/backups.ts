@@ -1,0 +1,163 @@
+/** Backups, and each kind of restore. */
+import { ANYONE } from "../access-table.ts";
+import { type Dice, needs } from "../dice.ts";
+import type { Backup, Life, Step } from "../life.ts";
+import { bucketOf, noteObject, objectsBelow } from "../notes.ts";
+import { checkHealing } from "../promises/health.ts";
+import { noteBucket } from "./buckets.ts";
+import { noteSettingsAnew } from "./settings.ts";
+
+const REPOSITORY = "backups";
+
+const pickBackup = ({ backups }: Life, dice: Dice): Backup =>
+  dice.pick("backup", backups, ({ number }) => String(number));
+
+/** The manual lets a restore bring back what was taken away after the newest backup, and nothing else. */
+function reopenAsSaved({ access, backups }: Life, prefix: string): void {
+  for (const { cell, isAllowed } of backups.at(-1)?.seen.values() ?? [])
+    if (isAllowed && cell.place.startsWith(prefix)) access.record(cell, true);
+}
+
+async function restoreCluster(life: Life, dice: Dice): Promise<void> {
+  const { east, access } = life;
+  const backup = pickBackup(life, dice);
+  const staysSingle = east.machines.length === 1 && dice.chance("stays single", 0.6);
+  const count = staysSingle ? 1 : dice.pick("nodes", [Math.max(3, east.machines.length), 3]);
+  await east.stop("crash", ...east.up);
+  east.abandon();
+  if (!staysSingle) east.style = "peers";
+  for (let made = 0; made < count; made++) await east.addMachine();
+  const restore = `cairn backup restore ${REPOSITORY} --backup ${backup.number} --peers ${east.peers} --accept-fork --timeout 60s --yes`;
+  if (staysSingle)
+    for (const machine of east.machines) {
+      await east.must(`${restore} --dir ${machine.id}`);
+      machine.dir = `${machine.id}/${machine.name}`;
+    }
+  else {
+    await east.must(`${restore} --dir restored`);
+    for (const { name, id } of east.machines) await east.must(`cp -a restored/${name}/. ${id}`);
+    await east.must("rm -r restored");
+  }
+  const later = life.notes;
+  life.notes = structuredClone(backup.notes);
+  for (const place of later.objects.keys())
+    if (!life.notes.objects.has(place)) life.notes.objects.set(place, [null]);
+  for (const name of life.notes.images.keys())
+    if (name.includes(":")) life.notes.images.delete(name);
+  access.seen = new Map(life.backups.at(-1)?.seen);
+  noteSettingsAnew(life);
+  await east.start(...east.machines);
+  await checkHealing(life);
+}
+
+export const backupSteps: readonly Step[] = [
+  {
+    name: "back up",
+    commands: ["backup create"],
+    weight: 3,
+    async run(life) {
+      const { backups, notes, access } = life;
+      const { status, stdout } = await life.cairn(
+        `backup create ${REPOSITORY}${backups.length === 0 ? " --init" : ""} --json`,
+      );
+      if (status !== 0) return;
+      const { backup: number } = JSON.parse(stdout) as { backup: number };
+      backups.push({ number, notes: structuredClone(notes), seen: new Map(access.seen) });
+    },
+  },
+  {
+    name: "restore the cluster",
+    commands: ["backup restore"],
+    weight: 2,
+    run(life, dice) {
+      needs(life.west === null);
+      return restoreCluster(life, dice);
+    },
+  },
+  {
+    name: "restore a bucket",
+    commands: ["backup restore"],
+    weight: 1.5,
+    async run(life, dice) {
+      const { number, notes: saved } = pickBackup(life, dice);
+      const deleted = [...saved.buckets].filter(([name]) => !life.notes.buckets.has(name));
+      const [name, bucket] = dice.pick(
+        "bucket",
+        deleted.length > 0 ? deleted : saved.buckets,
+        ([each]) => each,
+      );
+      const target = deleted.length > 0 ? name : "drill";
+      needs(!life.notes.buckets.has(target) && life.east.isWhole);
+      await life.east.must(
+        `cairn backup restore ${REPOSITORY} --backup ${number} --only bucket:${name} --as ${target} --timeout 60s`,
+      );
+      noteBucket(life, target, { ...structuredClone(bucket), isPublicRead: false });
+      reopenAsSaved(life, `${target}/`);
+      for (const [place, candidates] of saved.objects)
+        if (bucketOf(place) === name)
+          life.notes.objects.set(place.replace(name, target), candidates);
+    },
+  },
+  {
+    name: "restore an object",
+    commands: ["backup restore"],
+    weight: 1.5,
+    async run(life, dice) {
+      const { number, notes: saved } = pickBackup(life, dice);
+      const present = objectsBelow(life.notes, "");
+      const changed = [...objectsBelow(saved, "")].filter(
+        ([place, { content }]) =>
+          life.notes.buckets.has(bucketOf(place)) && present.get(place)?.content !== content,
+      );
+      const [place, object] = dice.pick("object", changed, ([each]) => each);
+      const isDone = await life.succeeds(
+        `backup restore ${REPOSITORY} --backup ${number} --only object:${place} --overwrite --yes`,
+      );
+      noteObject(life.notes, place, object, isDone);
+      life.access.open({ holder: ANYONE, prefix: place, rights: "r" });
+    },
+  },
+  {
+    name: "restore a volume",
+    commands: ["backup restore"],
+    async run(life, dice) {
+      const { number, notes: saved } = pickBackup(life, dice);
+      const volumes = [...saved.images].filter(([each]) => !each.includes(":"));
+      const [[name, image], target] = [
+        dice.pick("volume", volumes, ([each]) => each),
+        dice.name("drill-"),
+      ];
+      if (
+        await life.succeeds(
+          `backup restore ${REPOSITORY} --backup ${number} --only volume:${name} --as ${target}`,
+        )
+      )
+        life.notes.images.set(target, image);
+    },
+  },
+  {
+    name: "prune the backups",
+    commands: ["backup prune"],
+    weight: 0.3,
+    async run(life) {
+      needs(life.backups.length > 1);
+      await life.cairn(`backup prune ${REPOSITORY} --keep-last 1 --yes`);
+      life.backups = life.backups.slice(-1);
+    },
+  },
+  {
+    name: "change the passphrase",
+    commands: ["backup passphrase", "backup verify"],
+    weight: 0.3,
+    async run(life, dice) {
+      needs(life.backups.length > 0);
+      const passphrase = dice.name("a-passphrase-");
+      await life.east.must(
+        `CAIRN_BACKUP_NEW_PASSPHRASE=${passphrase} cairn backup passphrase ${REPOSITORY}`,
+      );
+      await life.east.must(
+        `export CAIRN_BACKUP_PASSPHRASE=${passphrase}; cairn backup verify ${REPOSITORY}`,
+      );
+    },
+  },
+];

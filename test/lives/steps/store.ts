@@ -1,0 +1,131 @@
+/** The store's keys, the tokens that open them, and the log. */
+import { readFileSync } from "node:fs";
+import { type Dice, needs } from "../dice.ts";
+import type { Life, Step } from "../life.ts";
+import { KEY_PREFIXES } from "../promises/access.ts";
+import { pickPrincipal } from "./identities.ts";
+
+const pickKey = (dice: Dice, question = "key"): string =>
+  dice.pick(question, KEY_PREFIXES) + dice.pick(question, ["1", "2"]);
+
+async function write(
+  life: Life,
+  words: string,
+  values: Record<string, string | null>,
+  rest = "",
+): Promise<void> {
+  const isDone = (await life.cairn(words, rest)).status === 0;
+  const { keys } = life.notes;
+  for (const [key, value] of Object.entries(values))
+    keys.set(key, isDone ? [value] : [...(keys.get(key) ?? [null]), value]);
+}
+
+/** Runs a line that prints a token, which is a further credential of that name. */
+async function noteToken(life: Life, dice: Dice, name: string, words: string): Promise<boolean> {
+  const file = dice.name("token-");
+  if ((await life.cairn(`${words} --json`, `> ${file}`)).status !== 0) return false;
+  const { token } = JSON.parse(readFileSync(file, "utf8")) as { token: string };
+  life.addCredential(name, token, `$(jq -r .token ${file})`);
+  return true;
+}
+
+export const storeSteps: readonly Step[] = [
+  {
+    name: "put a key",
+    commands: ["kv put"],
+    weight: 2,
+    run(life, dice) {
+      const [key, value] = [pickKey(dice), dice.name("value-")];
+      return write(life, `kv put ${key} ${value}${dice.chance("lease", 0.3) ? " --ttl 1h" : ""}`, {
+        [key]: value,
+      });
+    },
+  },
+  {
+    name: "change two keys together",
+    commands: ["kv txn"],
+    run(life, dice) {
+      const [first, second, value] = [
+        pickKey(dice, "first"),
+        pickKey(dice, "second"),
+        dice.name("value-"),
+      ];
+      needs(first !== second);
+      return write(life, `kv txn --put ${first}=${value} --put ${second}=${value}`, {
+        [first]: value,
+        [second]: value,
+      });
+    },
+  },
+  {
+    name: "import a key",
+    commands: ["kv import"],
+    weight: 0.5,
+    run(life, dice) {
+      const [key, value] = [pickKey(dice), dice.name("value-")];
+      return write(
+        life,
+        "kv import - --yes",
+        { [key]: value },
+        `<<< '${JSON.stringify({ key, value })}'`,
+      );
+    },
+  },
+  {
+    name: "delete a key of the store",
+    commands: ["kv delete"],
+    run(life, dice) {
+      const key = dice.pick("key", life.notes.keys.keys());
+      return write(life, `kv delete ${key}`, { [key]: null });
+    },
+  },
+  {
+    name: "create a token",
+    commands: ["token create"],
+    async run(life, dice) {
+      const [name, prefix] = [dice.name("app-"), `kv:${dice.pick("prefix", KEY_PREFIXES)}`];
+      const rights = dice.pick("rights", ["r", "rw"]);
+      if (
+        !(await noteToken(life, dice, name, `token create ${name} --grant '${prefix}*:${rights}'`))
+      )
+        return;
+      life.notes.principals.set(name, { kind: "token", word: name });
+      life.access.grant({ holder: name, prefix, rights });
+    },
+  },
+  {
+    name: "rotate a token",
+    commands: ["token rotate"],
+    async run(life, dice) {
+      const [name] = pickPrincipal(life, dice, "token");
+      const former = life.credentialsOf(name);
+      if (!(await noteToken(life, dice, name, `token rotate ${name}`))) return;
+      if (!(await life.succeeds(`token rotate ${name} --finish`))) return;
+      for (const credential of former) {
+        life.notes.ended.add(credential.name);
+        life.access.close({ credential: credential.name });
+      }
+    },
+  },
+  {
+    name: "delete a token",
+    commands: ["token delete"],
+    async run(life, dice) {
+      const [name] = pickPrincipal(life, dice, "token");
+      if (!(await life.succeeds(`token delete ${name} --yes`))) return;
+      life.notes.principals.delete(name);
+      life.endSecrets(name);
+    },
+  },
+  {
+    name: "add an entry to the log",
+    commands: ["log add"],
+    weight: 2,
+    async run(life, dice) {
+      needs(life.east.isWhole);
+      const entry = dice.name("entry-");
+      if ((await life.cairn("log add - --wait signed", `<<< ${entry}`)).status === 0)
+        life.notes.logEntries.add(entry);
+    },
+  },
+];
