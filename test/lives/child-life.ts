@@ -2,27 +2,31 @@
 import { readFileSync } from "node:fs";
 import { Dice, DoesNotApply } from "./dice.ts";
 import { Life } from "./life.ts";
-import type { Plan, PlannedStep } from "./plan.ts";
+import type { Plan } from "./plan.ts";
 import { checkAccess } from "./promises/access.ts";
 import { checkData } from "./promises/reads-back.ts";
-import type { LifeRecord } from "./run.ts";
+import type { LifeRecord, TakenStep } from "./run.ts";
 import { Shell } from "./shell.ts";
 import { Stuck } from "./site.ts";
 import { endAccidents } from "./steps/accidents.ts";
 import { found, upgrade } from "./steps/founding.ts";
 import { STEPS } from "./steps/table.ts";
 
-async function live(life: Life, plan: Plan, taken: PlannedStep[]): Promise<void> {
+/** A start costs as much as ten commands, so a life that has restarted a large cluster a few times ends early. */
+const STARTS_MAX = 20;
+
+async function live(life: Life, plan: Plan, taken: TakenStep[]): Promise<void> {
   const { script } = life.shell;
   const isUpgraded =
     plan.steps.some(({ name }) => name === upgrade.name) && "LAST_CAIRN" in process.env;
   await found(life, plan.founding, isUpgraded);
   await checkAccess(life);
   for (const planned of plan.steps) {
-    if (taken.length === plan.stepCount) break;
+    if (taken.length === plan.stepCount || life.east.startCount >= STARTS_MAX) break;
     const step = STEPS.find(({ name }) => name === planned.name);
     if (step === undefined) throw new Error(`no step is called ${planned.name}`);
-    life.step = { name: step.name, at: taken.push(planned) };
+    const current = { ...planned, text: "" };
+    life.step = { name: step.name, at: taken.push(current) };
     const lineCount = script.push("", `# ${taken.length}. ${step.name}`);
     try {
       await step.run(life, new Dice(planned.seed));
@@ -32,6 +36,7 @@ async function live(life: Life, plan: Plan, taken: PlannedStep[]): Promise<void>
       script.length -= 2;
       continue;
     }
+    current.text = script.slice(lineCount).join("\n");
     await checkData(life);
     await checkAccess(life);
   }
@@ -52,7 +57,7 @@ async function cpuSecondsOf(shell: Shell): Promise<number> {
 
 const plan = JSON.parse(readFileSync(0, "utf8")) as Plan;
 const life = new Life(await new Shell().open(), plan.founding.style);
-const steps: PlannedStep[] = [];
+const steps: TakenStep[] = [];
 try {
   await live(life, plan, steps);
 } catch (error) {

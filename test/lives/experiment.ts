@@ -1,93 +1,122 @@
 /** `npm run experiment -- lives`: many lives, and a summary of their distinct failures. */
 import { randomInt } from "node:crypto";
-import { mkdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { basename, join } from "node:path";
 import { parseArgs } from "node:util";
 import { BINARY } from "../cli/run-cairn.ts";
 import { planOf } from "./plan.ts";
-import { canLive, type Failed, runLife, scriptOf, shrink, signatureOf, TOOLS } from "./run.ts";
+import { canLive, type Failed, runLife, scriptOf, signatureOf, TOOLS } from "./run.ts";
+import { shrink } from "./shrink.ts";
 
 const OPTIONS = {
   first: { type: "string" },
   count: { type: "string", default: "20" },
   binary: { type: "string", default: process.env["CAIRN"] ?? BINARY },
   last: { type: "string" },
+  "nodes-max": { type: "string", default: "7" },
   jobs: { type: "string", default: "1" },
   tries: { type: "string", default: "30" },
   out: { type: "string", default: "dist/lives" },
 } as const;
+const parse = (args: readonly string[]) =>
+  parseArgs({ args: [...args], options: OPTIONS, allowPositionals: true });
+type Options = ReturnType<typeof parse>["values"];
+
+/** A failure, under the name of its files: the seed, and its number in that life. */
+type Saved = { readonly name: string; readonly failed: Failed };
 
 const say = (line: string): void => void process.stdout.write(`${line}\n`);
 
-async function run(args: readonly string[]): Promise<{ isOk: boolean; says: string[] }> {
-  if (!canLive()) return { isOk: false, says: [`lives need namespaces, and ${TOOLS.join(", ")}`] };
-  const { values } = parseArgs({ args: [...args], options: OPTIONS });
-  const [first, count] = [Number(values.first ?? randomInt(1e6, 1e9)), Number(values.count)];
-  const seeds = Array.from({ length: count }, (_, at) => first + at);
-  const bySignature = new Map<string, (Failed & { seed: number })[]>();
-  const brokenOff: string[] = [];
-  let [cpuSeconds, stepCount] = [0, 0];
-  mkdirSync(values.out, { recursive: true });
-  const save = (name: string, failed: Failed): string => {
-    const path = join(values.out, name);
-    writeFileSync(`${path}.sh`, scriptOf(failed));
-    writeFileSync(`${path}.log`, failed.record.logs);
-    return `${path}.sh`;
-  };
-  const inParallel = async <T>(all: T[], each: (item: T) => Promise<void>): Promise<void> => {
-    const queue = all.values();
-    const work = async (): Promise<void> => {
-      for (const item of queue)
-        await each(item).catch((error) => say(`${brokenOff[brokenOff.push(String(error)) - 1]}`));
-    };
-    await Promise.all(Array.from({ length: Number(values.jobs) }, work));
-  };
+/** Writes the script, the nodes' output and the record, and returns the script's path. */
+function save({ out }: Options, { name, failed }: Saved): string {
+  mkdirSync(out, { recursive: true });
+  writeFileSync(join(out, `${name}.sh`), scriptOf(failed));
+  writeFileSync(join(out, `${name}.log`), failed.record.logs);
+  writeFileSync(join(out, `${name}.json`), JSON.stringify(failed));
+  return join(out, `${name}.sh`);
+}
 
-  await inParallel(seeds, async (seed) => {
+/** Returns the errors, each of which is a fault of the generator. */
+async function inParallel<T>(
+  { jobs }: Options,
+  all: T[],
+  each: (item: T) => Promise<void>,
+): Promise<string[]> {
+  const [queue, errors] = [all.values(), [] as string[]];
+  const work = async (): Promise<void> => {
+    for (const item of queue)
+      await each(item).catch((error) => {
+        errors.push(String(error));
+        say(String(error));
+      });
+  };
+  await Promise.all(Array.from({ length: Number(jobs) }, work));
+  return errors;
+}
+
+async function liveAll(
+  options: Options,
+  found: Saved[],
+): Promise<{ summary: string; errors: string[] }> {
+  const [first, count] = [Number(options.first ?? randomInt(1e6, 1e9)), Number(options.count)];
+  let [cpuSeconds, stepCount] = [0, 0];
+  const seeds = Array.from({ length: count }, (_, at) => first + at).filter(
+    (seed) => planOf(seed).founding.nodeCount <= Number(options["nodes-max"]),
+  );
+  const errors = await inParallel(options, seeds, async (seed) => {
     const plan = planOf(seed);
-    const record = await runLife(plan, values);
+    const { founding } = plan;
+    const record = await runLife(plan, options);
     cpuSeconds += record.cpuSeconds;
     stepCount += record.steps.length;
-    const { style, nodeCount } = plan.founding;
     say(
-      `seed ${seed}: ${style} of ${nodeCount}, ${record.steps.length} steps, ${record.cpuSeconds} s of CPU time`,
+      `seed ${seed}: ${founding.style} of ${founding.nodeCount}, ${record.steps.length} steps, ${record.cpuSeconds} s of CPU time`,
     );
     for (const [at, failure] of record.failures.entries()) {
-      const signature = signatureOf(failure);
-      bySignature.set(signature, [
-        ...(bySignature.get(signature) ?? []),
-        { seed, record, failure },
-      ]);
+      const saved = { name: `${seed}-${at + 1}`, failed: { founding, record, failure } };
+      found.push(saved);
       say(
-        `  step ${failure.at}, ${signature}: ${failure.detail} (${save(`${seed}-${at + 1}`, { record, failure })})`,
+        `  step ${failure.at}, ${signatureOf(failure)}: ${failure.detail} (${save(options, saved)})`,
       );
     }
   });
+  const cost = `${(cpuSeconds / seeds.length).toFixed(0)} s of CPU time a life`;
+  return {
+    summary: `seeds ${first} to ${first + count - 1}: ${seeds.length} lives, ${stepCount} steps, ${cost}`,
+    errors,
+  };
+}
 
-  const says = [
-    `seeds ${first} to ${first + count - 1}: ${stepCount} steps, ${(cpuSeconds / count).toFixed(0)} s of CPU time a life`,
-  ];
-  await inParallel([...bySignature], async ([signature, all]) => {
-    const shortest = all.reduce((a, b) => (b.failure.at < a.failure.at ? b : a));
-    const shrunk = await shrink(planOf(shortest.seed), shortest, Number(values.tries), (plan) =>
-      runLife(plan, values),
+async function run(args: readonly string[]): Promise<{ isOk: boolean; says: string[] }> {
+  if (!canLive()) return { isOk: false, says: [`lives need namespaces, and ${TOOLS.join(", ")}`] };
+  const { values: options, positionals: files } = parse(args);
+  const found: Saved[] = files.map((file) => ({
+    name: basename(file, ".json"),
+    failed: JSON.parse(readFileSync(file, "utf8")) as Failed,
+  }));
+  const { summary, errors } =
+    files.length > 0 ? { summary: "saved failures", errors: [] } : await liveAll(options, found);
+  const says = [summary];
+  const distinct = Map.groupBy(found, ({ failed }) => signatureOf(failed.failure));
+  const laterErrors = await inParallel(options, [...distinct], async ([signature, all]) => {
+    const shortest = all.reduce((a, b) => (b.failed.failure.at < a.failed.failure.at ? b : a));
+    const failed = await shrink(shortest.failed, Number(options.tries), (plan) =>
+      runLife(plan, options),
     );
-    const steps = shrunk.record.steps.slice(0, shrunk.failure.at).map(({ name }) => name);
-    const path = save(
-      `${shortest.seed}-${shortest.record.failures.indexOf(shortest.failure) + 1}`,
-      shrunk,
-    );
-    const seedList = [...new Set(all.map(({ seed }) => seed))].join(", ");
-    says.push(
-      `${signature}, with seeds ${seedList}. ${path} has ${steps.length} steps: ${steps.join("; ")}`,
-    );
+    const { founding, record, failure } = failed;
+    const steps = record.steps.slice(0, failure.at).map(({ name }) => name);
+    const seeds = [...new Set(all.map((each) => each.failed.founding.seed))].join(", ");
+    const path = save(options, { name: shortest.name, failed });
+    const line = `${signature}, with seeds ${seeds}. ${path}: ${founding.style} of ${founding.nodeCount}; ${steps.join("; ")}`;
+    say(line);
+    says.push(line);
   });
-  return { isOk: bySignature.size + brokenOff.length === 0, says: [...says, ...brokenOff] };
+  return { isOk: found.length + errors.length === 0, says: [...says, ...errors, ...laterErrors] };
 }
 
 export const livesExperiment = {
   name: "lives",
   description:
-    "20 generated lives of real clusters, from a random seed on (or: lives --first SEED --count N --binary PATH --last PATH --jobs N --tries N --out DIR)",
+    "20 generated lives of real clusters, from a random seed on (or: lives --first SEED --count N --binary PATH --last PATH --nodes-max N --jobs N --tries N --out DIR; lives FILE.json… shrinks saved failures)",
   run,
 };

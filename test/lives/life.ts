@@ -19,6 +19,8 @@ export type Failure = {
   /** What went wrong, without any name, so that failures of one kind have the same. */
   readonly kind: string;
   readonly detail: string;
+  /** The words by which lines name what it is about, such as a user and an object. */
+  readonly names: readonly string[];
   /** How many lines of the script lead to it. */
   readonly lineCount: number;
 };
@@ -29,6 +31,8 @@ export type Step = {
   readonly commands: readonly string[];
   /** How often it is drawn, against the other steps of its topic. The default is 1. */
   readonly weight?: number;
+  /** It makes something that later steps need without naming it, such as a backup. */
+  readonly prepares?: true;
   run(life: Life, dice: Dice): Promise<void>;
 };
 
@@ -98,11 +102,25 @@ export class Life {
   }
 
   /** Records a broken promise, with a line that shows it. The life goes on from what it has seen. */
-  fail(promise: PromiseName, kind: string, detail: string, line?: string): void {
+  fail(
+    promise: PromiseName,
+    kind: string,
+    detail: string,
+    line?: string,
+    names: readonly string[] = [],
+  ): void {
     const { name: step, at } = this.step;
     if (this.failures.some((each) => each.at === at && each.kind === kind)) return;
     this.shell.note(`# BROKEN (${promise}): ${detail}`);
     if (line !== undefined) this.shell.note(line);
-    this.failures.push({ promise, step, at, kind, detail, lineCount: this.shell.script.length });
+    this.failures.push({
+      promise,
+      step,
+      at,
+      kind,
+      detail,
+      names,
+      lineCount: this.shell.script.length,
+    });
   }
 }

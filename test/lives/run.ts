@@ -1,4 +1,4 @@
-/** Runs a life in namespaces of its own, shrinks one that fails, and writes its script. */
+/** Runs a life in namespaces of its own, and writes the script of one that fails. */
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -6,6 +6,7 @@ import { SHORT_RUN_SETTINGS } from "../../scripts/tests/runtime.ts";
 import type { Failure } from "./life.ts";
 import type { Plan, PlannedStep } from "./plan.ts";
 import { PRELUDE } from "./shell.ts";
+import type { Founding } from "./steps/founding.ts";
 
 const UNSHARE = "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc";
 export const TOOLS = ["ip", "jq", "curl", "qemu-io", "minio", "mc"];
@@ -19,9 +20,11 @@ export const canLive = (): boolean =>
 
 export type Binaries = { readonly binary: string; readonly last?: string | undefined };
 
+/** A step that applied, with its lines. */
+export type TakenStep = PlannedStep & { text: string };
+
 export type LifeRecord = {
-  /** The steps that applied. */
-  readonly steps: readonly PlannedStep[];
+  readonly steps: readonly TakenStep[];
   readonly failures: readonly Failure[];
   readonly script: readonly string[];
   /** The end of each process's output, if a promise was broken. */
@@ -61,38 +64,11 @@ export async function runLife(plan: Plan, { binary, last }: Binaries): Promise<L
 export const signatureOf = ({ promise, kind, step }: Failure): string =>
   `${promise}: ${kind}, after "${step}"`;
 
-export type Failed = { readonly record: LifeRecord; readonly failure: Failure };
-
-/**
- * Leaves out steps as long as the same failure comes: first a third of them, and at last single ones.
- * Each try is a life, so there are at most `triesMax`.
- */
-export async function shrink(
-  plan: Plan,
-  failed: Failed,
-  triesMax: number,
-  run: (plan: Plan) => Promise<LifeRecord>,
-): Promise<Failed> {
-  let best = failed;
-  const stepsOf = ({ record, failure }: Failed): PlannedStep[] => record.steps.slice(0, failure.at);
-  let tries = 0;
-  const tryWithout = async (omitted: readonly PlannedStep[]): Promise<void> => {
-    const steps = stepsOf(best).filter((step) => !omitted.some(({ seed }) => seed === step.seed));
-    if (steps.length === stepsOf(best).length || tries++ >= triesMax) return;
-    const record = await run({ ...plan, steps, stepCount: steps.length });
-    const failure = record.failures.find(
-      (each) => signatureOf(each) === signatureOf(failed.failure),
-    );
-    if (failure !== undefined) best = { record, failure };
-  };
-  for (let size = Math.ceil(failed.failure.at / 3); tries < triesMax; size = Math.ceil(size / 2)) {
-    const steps = stepsOf(best).slice(0, best.failure.step === "the end" ? undefined : -1);
-    for (let end = steps.length; end > 0; end -= size)
-      await tryWithout(steps.slice(Math.max(0, end - size), end));
-    if (size <= 1) break;
-  }
-  return best;
-}
+export type Failed = {
+  readonly founding: Founding;
+  readonly record: LifeRecord;
+  readonly failure: Failure;
+};
 
 /** A script that repeats the life up to its failure, and ends with the request that shows it. */
 export const scriptOf = ({ record, failure }: Failed): string =>

@@ -1,7 +1,8 @@
 import { expect, test } from "bun:test";
 import type { Failure } from "./life.ts";
 import { type Plan, planOf } from "./plan.ts";
-import { type LifeRecord, scriptOf, shrink } from "./run.ts";
+import { type LifeRecord, scriptOf } from "./run.ts";
+import { shrink } from "./shrink.ts";
 
 const plan = {
   ...planOf(1),
@@ -19,19 +20,30 @@ async function pretend({ steps }: Plan): Promise<LifeRecord> {
     at,
     kind: "it breaks",
     detail: "",
+    names: [],
     lineCount: at,
   };
   const failures = at > 0 && seeds.includes(3) ? [failure] : [];
-  return { steps, failures, script: steps.map(({ name }) => name), logs: "", cpuSeconds: 0 };
+  return {
+    steps: steps.map((step) => ({ ...step, text: step.name })),
+    failures,
+    script: steps.map(({ name }) => name),
+    logs: "",
+    cpuSeconds: 0,
+  };
 }
 
 async function shrunk(triesMax: number): Promise<{ script: string; tries: number }> {
   const record = await pretend(plan);
   let tries = 0;
-  const failed = await shrink(plan, { record, failure: record.failures[0]! }, triesMax, (each) => {
-    tries++;
-    return pretend(each);
-  });
+  const failed = await shrink(
+    { founding: plan.founding, record, failure: record.failures[0]! },
+    triesMax,
+    (each) => {
+      tries++;
+      return pretend(each);
+    },
+  );
   return { script: scriptOf(failed), tries };
 }
 

@@ -41,6 +41,8 @@ export class Site {
   machines: Machine[] = [];
   readonly declared: Declared = { key: null, buckets: new Map(), users: new Map() };
   root: Key = { accessKey: "", secretKey: "" };
+  /** How often a node has been started. */
+  startCount = 0;
   private readonly network: string;
   private readonly shell: Shell;
   private machineCount = 0;
@@ -110,6 +112,7 @@ export class Site {
     for (const machine of machines) {
       await this.shell.run(`start ${machine.id} ${this.startLine(machine)}`);
       machine.isUp = true;
+      this.startCount++;
     }
     await this.serves();
   }
@@ -172,7 +175,7 @@ export class Site {
 
   private startLine(machine: Machine): string {
     const { name, host, id, dir, zone, hasDataDisk } = machine;
-    const variables = `"\${${this.name}[@]}"`;
+    const variables = `"\${${this.name}[@]}" CAIRN_NBD_PORT=${host}:${PORTS.nbd}`;
     if (this.style === "server") {
       const usual = `CAIRN_LISTEN=${host} CAIRN_SECRET_FILE=secret MINIO_BROWSER=off`;
       return `env ${variables} ${usual} cairn server ${id} --address ${host}:${PORTS.s3}`;

@@ -49,7 +49,15 @@ export async function checkAccess(life: Life): Promise<void> {
         ? " at the second site"
         : "";
     const detail = `${credential.name} may ${action} ${place} ${content}`.trim();
-    life.fail("access", `${who} is let in${where}`, detail, each.line);
+    const holder = credential.secret === null ? "s3 bucket" : credential.principal;
+    const names = [holder, content, place.replace(/^west:/, "")];
+    life.fail(
+      "access",
+      `${who} is let in${where}`,
+      detail,
+      each.line,
+      names.filter((name) => name !== ""),
+    );
     // What follows from this opening is no further failure.
     life.access.grant({ holder: credential.principal, ...(!hasEnded && { prefix: place }) });
   }

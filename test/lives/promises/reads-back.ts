@@ -22,6 +22,7 @@ type Wrong = {
   readonly kind: string;
   readonly detail: string;
   readonly line: string;
+  readonly names?: readonly string[];
   readonly mayPass: boolean;
   /** Takes the thing out of the notes, so that it is reported once. */
   forget(): void;
@@ -49,7 +50,7 @@ export async function checkData(life: Life): Promise<void> {
   for (const check of checks) {
     const wrong = await patiently(check, (found) => !found?.mayPass, endMs - performance.now());
     if (wrong === null) continue;
-    life.fail(life.promiseOfData, wrong.kind, wrong.detail, wrong.line);
+    life.fail(life.promiseOfData, wrong.kind, wrong.detail, wrong.line, wrong.names);
     wrong.forget();
   }
 }
@@ -77,6 +78,7 @@ async function checkObject(
     kind: `an object ${differences.at(-1)}${site === life.east ? "" : " at the second site"}`,
     detail: `${place} at ${site.name} ${differences.at(-1)}: expected ${expected}, got ${answerText(answer)}`,
     line: `request "$(root_key)" ${url}`,
+    names: [place, "s3 bucket", ...candidates.flatMap((each) => each?.content ?? [])],
     mayPass: isCopied || isUnavailable(answer),
     forget: () => objects.delete(place),
   };

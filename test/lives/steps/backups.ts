@@ -53,6 +53,7 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
 export const backupSteps: readonly Step[] = [
   {
     name: "back up",
+    prepares: true,
     commands: ["backup create"],
     weight: 3,
     async run(life) {

@@ -8,6 +8,7 @@ import { isRefused } from "../shell.ts";
 import { pickBucket, pickFolder } from "./objects.ts";
 
 export const BUCKETS = ["docs", "site"];
+export const IMPORTED_USER = "dave";
 
 /** A whole bucket or one of its folders, with a final slash. */
 export const pickPlace = (life: Life, dice: Dice): string =>
@@ -16,10 +17,11 @@ export const pickPlace = (life: Life, dice: Dice): string =>
 const pickNoted = ({ notes }: Life, dice: Dice): [string, Bucket] =>
   dice.pick("bucket", notes.buckets, ([name]) => name);
 
-/** A grant or a policy that names a bucket also opens a later one of that name. Imported users have all later ones. */
+/** A grant or a policy that names a bucket also opens a later one of that name. An import denies its users only the buckets that exist. */
 export function noteBucket(life: Life, name: string, bucket: Bucket): void {
   life.notes.buckets.set(name, bucket);
-  life.access.grant({ holder: "users of the old store", prefix: `${name}/` });
+  if (life.credentialsOf(IMPORTED_USER).length > 0)
+    life.access.grant({ holder: IMPORTED_USER, prefix: `${name}/` });
   for (const [holder, { kind }] of life.notes.principals)
     if (kind !== "share") life.access.open({ holder, prefix: `${name}/` });
 }
@@ -30,6 +32,7 @@ export const sharedBuckets = (): Map<string, string> => new Map();
 export const bucketSteps: readonly Step[] = [
   {
     name: "create a bucket",
+    prepares: true,
     commands: ["s3 bucket create"],
     async run(life, dice) {
       const name = BUCKETS.find((each) => !life.notes.buckets.has(each));

@@ -5,13 +5,13 @@ import type { Life, Step } from "../life.ts";
 import { newBucket, noteObject, type StoredObject } from "../notes.ts";
 import { patiently, send } from "../requests.ts";
 import { isRefused } from "../shell.ts";
-import { noteBucket } from "./buckets.ts";
+import { IMPORTED_USER, noteBucket } from "./buckets.ts";
 import { makeContent, pickKey } from "./objects.ts";
 
 const URL = "http://127.0.3.1:9000";
 const [ROOT, PASSWORD] = ["old-root", "old-password"];
 const BUCKET = "old-files";
-const USER = { accessKey: "dave", secretKey: "an-old-secret" };
+const USER = { accessKey: IMPORTED_USER, secretKey: "an-old-secret" };
 
 const oldStore = () => ({
   isRunning: false,
@@ -56,6 +56,7 @@ async function running(life: Life, dice: Dice): Promise<OldStore> {
 export const importSteps: readonly Step[] = [
   {
     name: "import the old store",
+    prepares: true,
     commands: ["s3 import"],
     weight: 3,
     async run(life, dice) {
@@ -72,7 +73,7 @@ export const importSteps: readonly Step[] = [
         if (life.credentialsOf(USER.accessKey).length === 0)
           life.addCredential(USER.accessKey, USER);
         notes.principals.set(USER.accessKey, { kind: "user", word: USER.accessKey });
-        access.link(USER.accessKey, "users of the old store");
+        access.grant({ holder: USER.accessKey, prefix: `${BUCKET}/` });
         if (store.isPublic) access.grant({ holder: ANYONE, prefix: `${BUCKET}/`, rights: "rl" });
       }
       store.importedInto = notes;

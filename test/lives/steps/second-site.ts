@@ -43,6 +43,7 @@ async function putAtWest(life: Life, dice: Dice, west: Site, place: string): Pro
 export const siteSteps: readonly Step[] = [
   {
     name: "set up a second site",
+    prepares: true,
     commands: ["s3 sync"],
     weight: 3,
     async run(life) {
