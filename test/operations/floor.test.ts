@@ -4,16 +4,15 @@ import type { Core } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { nextBelow } from "../../src/engine/base/prng.ts";
-import { spawn, type Task } from "../../src/engine/host/task.ts";
+import { immediateTask, spawn, type Task } from "../../src/engine/host/task.ts";
 import { validateReply } from "../../src/engine/operations/admin-calls.ts";
 import {
-  isReleaseProbe,
-  type JudgedLink,
-  RELEASE_ANSWER,
+  probeRelease,
   RELEASE_PROBE,
   ReleaseFloor,
-  verdictOf,
-} from "../../src/engine/operations/floor.ts";
+  refusalOf,
+} from "../../src/engine/operations/disguises/release-probe.ts";
+import { WELCOME } from "../../src/engine/operations/floor.ts";
 import { firstStartAnswer } from "../../src/engine/paxos/cluster/founding.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { SimHost } from "../../src/engine/sim/host/host.ts";
@@ -36,7 +35,7 @@ const block = (...bytes: number[]): Answer => ({
 
 /** What each kind of peer answers to the probe, and whether it may be sent requests. */
 const PEERS: readonly { answer: Answer; isAccepted: boolean }[] = [
-  { answer: RELEASE_ANSWER, isAccepted: true },
+  { answer: WELCOME, isAccepted: true },
   { answer: block(8, 8), isAccepted: true }, // 0.9.0
   { answer: firstStartAnswer(null), isAccepted: true },
   { answer: block(7, 7), isAccepted: false }, // 0.8.0
@@ -47,13 +46,13 @@ const PEERS: readonly { answer: Answer; isAccepted: boolean }[] = [
 
 /** A node with links to `b`, each of which sends one request once the floor has accepted it. */
 class LinkingHost extends SimHost {
-  private readonly judged = new Set<JudgedLink>();
+  private readonly judged = new Set<() => void>();
   readonly floor = new ReleaseFloor(a, (member) => this.probe(member));
 
   *link(): Task {
     const link = this.floor.opened(b);
     this.judged.add(link);
-    const refusal = yield* link.refusal();
+    const refusal = refusalOf(b, yield* this.floor.verdictOn(b));
     if (!this.judged.has(link)) return;
     if (refusal === null) yield* this.call(b, { kind: "paxos.trim" });
     else this.close(link);
@@ -69,12 +68,19 @@ class LinkingHost extends SimHost {
     for (const link of this.judged) this.close(link);
   }
 
-  private close(link: JudgedLink): void {
-    if (this.judged.delete(link)) link.closed();
+  private close(link: () => void): void {
+    if (this.judged.delete(link)) link();
   }
 
-  private *probe(member: NodeId) {
-    return verdictOf(yield* this.call(member, RELEASE_PROBE));
+  private probe(member: NodeId) {
+    return probeRelease((request) => this.callOnce(member, request));
+  }
+
+  /** Only a peer that answers with a welcome knows the greeting. Any other closes the link. */
+  private *callOnce(member: NodeId, request: WireRequest): Task<Answer | EngineError> {
+    const answer = yield* this.call(member, request);
+    const isLost = request.kind === "link.greeting" && answer.kind !== "link.welcome";
+    return isLost ? new EngineError("UNAVAILABLE", "the connection was lost") : answer;
   }
 }
 
@@ -93,7 +99,7 @@ test("a simulated peer gets requests exactly while it runs an accepted release",
       name: DAEMON,
       step(event) {
         if (event.kind !== "request") return [];
-        if (!isReleaseProbe(event.body)) servedCount++;
+        if (event.body.kind === "paxos.trim") servedCount++;
         return [{ kind: "answer", id: event.id, body: peer.answer }];
       },
     };
@@ -128,20 +134,30 @@ test("a simulated peer gets requests exactly while it runs an accepted release",
 
 test("a silent member is down, and one that has told its release is not asked", () => {
   let probeCount = 0;
-  const floor = new ReleaseFloor(a, function* () {
-    probeCount++;
-    return verdictOf(yield* spawn(silence()));
-  });
-  const link = floor.opened(b);
-  expect(link.refusal().result()?.code).toBe("UNAVAILABLE");
-  floor.heard(b);
-  expect([link.refusal().result(), probeCount]).toEqual([null, 1]);
+  const floor = new ReleaseFloor(a, () =>
+    probeRelease(() => {
+      probeCount++;
+      return immediateTask(() => new EngineError("TIMEOUT", "no answer"));
+    }),
+  );
+  floor.opened(b);
+  expect(refusalOf(b, floor.verdictOn(b).result())?.code).toBe("UNAVAILABLE");
+  floor.learn(b, "previous");
+  expect([floor.verdictOn(b).result(), probeCount]).toEqual(["previous", 1]);
 });
 
-// biome-ignore lint/correctness/useYield: a probe that fails at once
-function* silence(): Task<EngineError> {
-  return new EngineError("TIMEOUT", "no answer");
-}
+test("only a member that loses the link at a greeting is sent the probe of 0.9.0", () => {
+  const lost = new EngineError("UNAVAILABLE", "the connection was lost");
+  const probe = (...replies: (Answer | EngineError)[]) => {
+    const sent: WireRequest[] = [];
+    const task = probeRelease((request) => immediateTask(() => replies[sent.push(request) - 1]!));
+    return [spawn(task).result(), sent.includes(RELEASE_PROBE)];
+  };
+  expect(probe(WELCOME)).toEqual(["current", false]);
+  expect(probe(refused("OLD_RELEASE", "this node is too old"))).toEqual(["current", false]);
+  expect(probe(lost, block(8, 8))).toEqual(["previous", true]);
+  expect(probe(lost, block(0, 9))).toEqual(["current", true]);
+});
 
 test("a command refuses the status of an older node, and names the step", () => {
   const read = (version: string) => () =>

@@ -93,19 +93,16 @@ test("a new leader records the format of a first upgrade, and never lowers it", 
   }
 });
 
-/** Each member reports these bytes as its format, or is down. */
-function upgraderOf(
-  master: Master,
-  reports: Record<string, number[] | null | "down">,
-): FormatUpgrader {
+/** Each member reports this release, or is down. */
+function upgraderOf(master: Master, reports: Record<string, number | "down">): FormatUpgrader {
   let monotonicMs = 0;
-  const answerOf = (report: number[] | null | "down"): Answer =>
-    report === "down"
+  const answerOf = (release: number | "down"): Answer =>
+    release === "down"
       ? refused("UNAVAILABLE", "down")
-      : { kind: "chunk.block", block: report && Uint8Array.from(report) };
+      : { kind: "chunk.report-is", release, capacityBytes: 0 };
   const deps: Partial<S3Deps> = {
     ask: (body) => new Future<Answer>().resolve(master.ask(body)),
-    call: (to: NodeId) => new Future<Answer>().resolve(answerOf(reports[to] ?? null)),
+    call: (to: NodeId) => new Future<Answer>().resolve(answerOf(reports[to] ?? "down")),
     read: (work) => work(master.rows),
     members: () => MEMBERS,
     settings: DEFAULT_SETTINGS,
@@ -116,8 +113,8 @@ function upgraderOf(
 
 test("the floor's format needs no member's answer, and a newer one needs all on this release", () => {
   const master = new Master();
-  const newest = [S3_FORMAT, RELEASE_FORMAT];
-  const reports: Parameters<typeof upgraderOf>[1] = { a: newest, b: [8, 8], c: "down" };
+  const newest = RELEASE_FORMAT;
+  const reports: Parameters<typeof upgraderOf>[1] = { a: newest, b: 8, c: "down" };
   const upgrader = upgraderOf(master, reports);
   const require = (format?: number) => () => spawn(upgrader.require(format)).result();
   require()();

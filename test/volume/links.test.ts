@@ -55,6 +55,20 @@ async function exchange(): Promise<[string[], VolumeMessage[]]> {
 
 const acks = VOLUMES.map((volume) => ({ ...ack, volume }));
 
+test("a call of a later release fails, and its link stays", () => {
+  const sent: VolumeMessage[] = [];
+  const channel = {
+    queuedBytes: () => 0,
+    attempt: () => expect.unreachable("the frame is decoded, which closes the link"),
+    send: (pieces: Uint8Array[]) => void sent.push(volumeMessages.decode(concatBytes(...pieces))),
+    close() {},
+  } as unknown as Channel;
+  const links = new VolumeLinks(a, { dial: () => channel, receive() {}, lost() {} });
+  links.accept(b, channel).frame(Uint8Array.of(250, 0, 0, 0, 0, 0, 0, 0, 7, 1, 2));
+  links.close();
+  expect(sent).toEqual([{ kind: "volume.failed", call: 7, reason: "a has no call 250" }]);
+});
+
 test("the pings of one turn take one frame, and so do their acks", async () => {
   expect(await exchange()).toEqual([["volume.beats", "volume.beats"], acks]);
 });

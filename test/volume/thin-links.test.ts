@@ -1,9 +1,9 @@
 /** When an owner hands its volume over for its thin links, on made-up measurements. */
 import { expect, test } from "bun:test";
 import { immediateTask, TaskScope } from "../../src/engine/host/task.ts";
-import { PADDING_BYTES } from "../../src/engine/volume/link-timing.ts";
 import type { OwnerState } from "../../src/engine/volume/owner/state.ts";
 import { SlowLinkDetector } from "../../src/engine/volume/owner/thin-links.ts";
+import { PADDING_BYTES } from "../../src/engine/wire/volume-messages.ts";
 
 const TICK_MS = 50;
 const PACED = {
@@ -19,11 +19,12 @@ const PACED = {
 function handoversIn20s(changes: Partial<typeof PACED>): number {
   const given = { ...PACED, ...changes };
   let [handoverCount, probeCount] = [0, 0];
-  const reply = (to: string, { json }: { json: string }) => {
-    const arrivedMs = json.length === PADDING_BYTES ? given.ownMs(to, probeCount++) : 0;
+  const reply = (to: string, { padding }: { padding: Uint8Array }) => {
+    const arrivedMs = padding.length === PADDING_BYTES ? given.ownMs(to, probeCount++) : 0;
     return immediateTask(() => ({
-      kind: "volume.result",
-      json: JSON.stringify({ arrivedMs, passedMs: given.otherMs }),
+      kind: "volume.probed",
+      arrivedUs: 1_000 * arrivedMs,
+      passedUs: given.otherMs === undefined ? null : 1_000 * given.otherMs,
     }));
   };
   const window = { count: 1, newest: 0, bytesUpTo: (seq: number) => seq };

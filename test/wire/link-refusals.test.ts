@@ -226,8 +226,7 @@ describe("an attacker on the path", () => {
 
 describe("a member that breaks the protocol", () => {
   const payloads: Record<string, Uint8Array> = {
-    "a request of an unknown kind": new Uint8Array([0, 0, 0, 0, 0, 0, 0, 1, 99]),
-    "an answer where a request is due": new Uint8Array([0, 0, 0, 0, 0, 0, 0, 1, 105]),
+    "a request without its fields": new Uint8Array([0, 0, 0, 0, 0, 0, 0, 1, 99]),
     "a request id of 2^53": new Uint8Array([0, 32, 0, 0, 0, 0, 0, 0, ...requests.encode(ask(1))]),
     "a payload without a message": new Uint8Array(8),
     "a payload of one byte": new Uint8Array(1),

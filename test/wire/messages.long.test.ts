@@ -45,6 +45,7 @@ const files = [
   vectors<Vectors>("../sync/messages"),
   vectors<Vectors>("../volume/messages"),
   vectors<Vectors>("table-messages"),
+  vectors<Vectors>("link-messages"),
 ];
 const [valid, invalid] = [
   files.flatMap((each) => each.valid),

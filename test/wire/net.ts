@@ -6,10 +6,11 @@
 import { connect, createServer, type Socket } from "node:net";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
+import { immediateTask } from "../../src/engine/host/task.ts";
 import {
   type Link,
   type LinkIdentity,
-  type LinkLimits,
+  type LinkOptions,
   openLink,
 } from "../../src/engine/node/link/link.ts";
 import {
@@ -17,6 +18,7 @@ import {
   type ListenOptions,
   listenLinks,
 } from "../../src/engine/node/link/listener.ts";
+import { ReleaseFloor } from "../../src/engine/operations/disguises/release-probe.ts";
 import {
   advanceHandshake,
   type Handshake,
@@ -85,7 +87,7 @@ export async function listen(options: Partial<ListenOptions> = {}): Promise<Serv
 export type Client = Link & { answers: [requestId: number, body: Answer][]; lost: EngineError[] };
 export function dial(
   port: number,
-  options: { identity?: LinkIdentity; peerKey?: Uint8Array; limits?: Partial<LinkLimits> } = {},
+  options: Partial<Pick<LinkOptions, "identity" | "peerKey" | "limits" | "floor" | "use">> = {},
 ): Client {
   const answered: [number, Answer][] = [];
   const lost: EngineError[] = [];
@@ -108,6 +110,11 @@ export function dial(
     lost,
   };
 }
+
+/** The options of a link that takes its peer to know the greeting. */
+export const greeting = (): { floor: ReleaseFloor } => ({
+  floor: new ReleaseFloor(a.node, () => immediateTask(() => "current")),
+});
 
 /** Sends one request and waits for its answer: the link works. */
 export async function works(client: Client, requestId = 1): Promise<void> {

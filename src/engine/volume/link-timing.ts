@@ -1,44 +1,39 @@
 /**
- * Measures the links between nodes with padded probes (docs/design/progress.md). They are commands
- * for volume 0.
+ * Measures the links between nodes with padded probes (docs/design/progress.md).
  */
-import type { NodeId } from "../base/ids.ts";
+import { type NodeId, nodeId } from "../base/ids.ts";
 import { allOf, type Task } from "../host/task.ts";
-import type { VolumeCalls } from "./calls.ts";
+import { PADDING_BYTES, type VolumeMessageOf } from "../wire/volume-messages.ts";
+import type { VolumeCalls, VolumeRpc } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
-import { PROBE_VOLUME_ID } from "./releases.ts";
 
-export const PADDING_BYTES = 256 * 1_024;
 const TIMEOUT_MS = 10_000;
+export const BARE_PROBE = {
+  kind: "volume.probe",
+  passTo: null,
+  padding: new Uint8Array(0),
+} as const;
 
 type Prober = { readonly host: VolumeHost; readonly calls: VolumeCalls };
-/** A probe request. With `passTo`, the receiver times a padded probe to that node. */
-type Question = { readonly passTo?: NodeId };
-/** The times in a probe's reply. `arrivedMs` is on the replying node's clock. */
-export type ProbeTimes = { readonly arrivedMs?: number; readonly passedMs?: number };
+type ProbeTimes = Pick<VolumeMessageOf<"volume.probed">, "arrivedUs" | "passedUs">;
 
-function* sendProbe(
-  { calls }: Prober,
-  to: NodeId,
-  question: Question,
-  bytes = 0,
-): Task<ProbeTimes> {
-  const json = JSON.stringify(question).padEnd(bytes);
-  const reply = yield* calls.reply(
-    to,
-    { kind: "volume.command", volume: PROBE_VOLUME_ID, json },
-    TIMEOUT_MS,
-  );
-  return reply.kind === "volume.result" ? (JSON.parse(reply.json) as ProbeTimes) : {}; // trusted: a member sent it
+const NO_TIMES: ProbeTimes = { arrivedUs: null, passedUs: null };
+
+const paddedProbe = (): VolumeRpc => ({ ...BARE_PROBE, padding: new Uint8Array(PADDING_BYTES) });
+const nowUsOf = ({ host }: Prober): number => Math.round(host.monotonicMs() * 1_000);
+
+function* sendProbe({ calls }: Prober, to: NodeId, probe: VolumeRpc): Task<ProbeTimes> {
+  const reply = yield* calls.reply(to, probe, TIMEOUT_MS);
+  return reply.kind === "volume.probed" ? reply : NO_TIMES;
 }
 
 /** Returns the times for the answer to a probe that has just arrived. */
-export function* probeTimesFor(node: Prober, json: string): Task<ProbeTimes> {
-  const arrivedMs = node.host.monotonicMs();
-  const { passTo } = JSON.parse(json) as Question; // trusted: a member sent it
-  if (passTo === undefined) return { arrivedMs };
-  const passed = yield* sendProbe(node, passTo, {}, PADDING_BYTES);
-  return passed.arrivedMs === undefined ? {} : { passedMs: node.host.monotonicMs() - arrivedMs };
+export function* probeTimesFor(node: Prober, passTo: string | null): Task<ProbeTimes> {
+  const arrivedUs = nowUsOf(node);
+  if (passTo === null) return { arrivedUs, passedUs: null };
+  const passed = yield* sendProbe(node, nodeId(passTo), paddedProbe());
+  if (passed.arrivedUs === null) return NO_TIMES;
+  return { arrivedUs: null, passedUs: nowUsOf(node) - arrivedUs };
 }
 
 /**
@@ -46,12 +41,13 @@ export function* probeTimesFor(node: Prober, json: string): Task<ProbeTimes> {
  * probe excludes queueing and latency.
  */
 export function* timeOwnLink(node: Prober, to: NodeId): Task<number> {
-  const pair = yield* allOf([sendProbe(node, to, {}), sendProbe(node, to, {}, PADDING_BYTES)]);
-  const [bareMs, paddedMs] = pair.map(({ arrivedMs }) => arrivedMs);
-  return bareMs === undefined || paddedMs === undefined ? 0 : paddedMs - bareMs;
+  const pair = yield* allOf([sendProbe(node, to, BARE_PROBE), sendProbe(node, to, paddedProbe())]);
+  const [bareUs = null, paddedUs = null] = pair.map(({ arrivedUs }) => arrivedUs);
+  return bareUs === null || paddedUs === null ? 0 : (paddedUs - bareUs) / 1_000;
 }
 
 /** Returns an upper bound on the time that a padded probe takes between two other nodes. */
 export function* timePeerLink(node: Prober, from: NodeId, to: NodeId): Task<number> {
-  return (yield* sendProbe(node, from, { passTo: to })).passedMs ?? Number.POSITIVE_INFINITY;
+  const { passedUs } = yield* sendProbe(node, from, { ...BARE_PROBE, passTo: to });
+  return passedUs === null ? Number.POSITIVE_INFINITY : passedUs / 1_000;
 }

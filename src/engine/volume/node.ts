@@ -24,7 +24,7 @@ import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
 import { ClientRecords } from "./names.ts";
 import type { GatewayMessage } from "./owner/clients/gateways.ts";
 import { Owner } from "./owner/owner.ts";
-import { PeerReleases, PROBE_VOLUME_ID, probeReply } from "./releases.ts";
+import { PeerReleases } from "./releases.ts";
 import { NO_STAMP, type Stamp } from "./stamp.ts";
 import { stopVolumes } from "./stopping.ts";
 import { UnusedVolumes } from "./unused.ts";
@@ -297,8 +297,10 @@ export class VolumeNode {
         this.refresh();
         return;
       case "volume.command":
-        if (message.volume === PROBE_VOLUME_ID) this.tasks.run(this.answerProbe(from, message));
-        else this.onCommand(from, message);
+        this.onCommand(from, message);
+        return;
+      case "volume.probe":
+        this.tasks.run(this.answerProbe(from, message));
         return;
       case "volume.snapshot-read":
         answerSnapshotRead(this.host, this.owners.get(message.volume), from, message);
@@ -413,16 +415,15 @@ export class VolumeNode {
     this.planTick();
   }
 
-  private *answerProbe(from: NodeId, message: VolumeMessageOf<"volume.command">): Task {
-    const times = yield* probeTimesFor(this, message.json);
-    this.host.send(
-      from,
-      probeReply(message, {
-        ...times,
-        isStopping: this.isStopping,
-        freeBytes: this.host.disks.space().freeBytes,
-      }),
-    );
+  private *answerProbe(from: NodeId, { call, passTo }: VolumeMessageOf<"volume.probe">): Task {
+    const times = yield* probeTimesFor(this, passTo);
+    this.host.send(from, {
+      kind: "volume.probed",
+      call,
+      isStopping: this.isStopping,
+      freeBytes: Math.floor(this.host.disks.space().freeBytes),
+      ...times,
+    });
   }
 
   private onCommand(from: NodeId, { call, volume, json }: VolumeMessageOf<"volume.command">): void {

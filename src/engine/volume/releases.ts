@@ -1,34 +1,18 @@
 /**
- * Which members are up, and how much space they have. The probe is an operator command for volume 0.
+ * Which members are up, and how much space they have.
  */
 
 import type { NodeId } from "../base/ids.ts";
 import { DEAD_LINK_MS } from "../host/link-watch.ts";
 import { type Task, TaskScope } from "../host/task.ts";
-import type { VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
 import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
+import { BARE_PROBE } from "./link-timing.ts";
 
 /** A member's state. A `stopping` member answers, but takes no new work. */
 export type Presence = "up" | "stopping" | "down";
 
-/** The volume ID of a probe. No real volume has it. */
-export const PROBE_VOLUME_ID = 0;
-/** The protocol level, by which a node of 0.9.0 knows that this one has plans and one plain writer. */
-const LEVEL = 5;
-
-type Probed = { readonly isStopping: boolean; readonly freeBytes: number };
-
 export const isUp = (presence: Presence | undefined): boolean => presence === "up";
-
-export const probeReply = (
-  { call }: VolumeMessageOf<"volume.command">,
-  reply: Probed,
-): VolumeMessage => ({
-  kind: "volume.result",
-  call,
-  json: JSON.stringify({ ...reply, level: LEVEL }),
-});
 
 export class PeerReleases {
   /** When another member last answered a probe. */
@@ -45,13 +29,11 @@ export class PeerReleases {
 
   /** Probes a node's state, bypassing the cache. */
   *probe(node: NodeId, withinMs = this.host.limits.leaseMs / 2): Task<Presence> {
-    const question = { kind: "volume.command", volume: PROBE_VOLUME_ID, json: "{}" } as const;
-    const reply = yield* this.calls.reply(node, question, withinMs);
-    if (reply.kind !== "volume.result") return "down";
+    const reply = yield* this.calls.reply(node, BARE_PROBE, withinMs);
+    if (reply.kind !== "volume.probed") return "down";
     if (node !== this.host.self) this.heardMs = this.host.monotonicMs();
-    const response = JSON.parse(reply.json) as Probed; // trusted: a member sent it
-    this.freeBytes.set(node, response.freeBytes);
-    return response.isStopping ? "stopping" : "up";
+    this.freeBytes.set(node, reply.freeBytes);
+    return reply.isStopping ? "stopping" : "up";
   }
 
   /** Probes these nodes, or every member, concurrently. */

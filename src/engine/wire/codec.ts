@@ -405,6 +405,9 @@ export function messages<
       from.end(found.kind);
       return message as Message;
     },
+    /** Whether the message at `at` has a tag that this table lacks, as one of a later release may. */
+    isUnknown: (raw: Uint8Array, at = 0): boolean =>
+      at < raw.length && !byTag.has(raw[at] as number),
     /** Whether the bytes begin with the tag of this kind. */
     isKind: (raw: Uint8Array, kind: keyof Table & string): boolean =>
       raw[0] === byKind.get(kind)?.tag,

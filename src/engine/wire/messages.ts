@@ -24,6 +24,7 @@ import {
   u32,
   u53,
 } from "./codec.ts";
+import { linkAnswers, linkRequests } from "./link-messages.ts";
 import { paxosAnswers, paxosRequests } from "./paxos-messages.ts";
 import { s3Answers, s3Requests } from "./s3-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
@@ -98,6 +99,7 @@ export const requests = messages({
    * `storage.listed`.
    */
   "storage.read": [252, { ...scope, fromSeq: u53, limit: u32 }],
+  ...linkRequests,
   ...paxosRequests,
   ...syncRequests,
   ...volumeRequests,
@@ -197,6 +199,7 @@ export const answers = messages({
       retryAfterMs: addedField(1, u32),
     },
   ],
+  ...linkAnswers,
   ...paxosAnswers,
   ...syncAnswers,
   ...volumeAnswers,

@@ -48,8 +48,9 @@ export function hex(length: number): Field<string> {
 }
 
 export const chunkId = hex(16);
-/** The reserved chunk that a node reads from a peer to learn the peer's release, formats and capacity. */
-export const FORMAT_PROBE_ID = "0".repeat(32);
+/** The access that settings name travels as digests, so that the most that they can have fits one block. */
+export const DECLARED_DIGEST_BYTES = 8;
+export const declaredDigests = list(fixed(DECLARED_DIGEST_BYTES), 30_000);
 
 const block = bytes(BLOCK_BYTES_MAX);
 /** The outcome of an S3 change. `error` is an S3 error code or empty. `versionId` is empty without versioning. */
@@ -81,9 +82,19 @@ export const s3Requests = {
   "chunk.clock": [231, {}],
   /** Asks which files a node has of a chunk without a row. It is sent only once some chunk has been coded. */
   "chunk.files": [232, { id: chunkId }],
+  "chunk.report": [233, {}],
+  /** Asks for the access that a node's settings name. */
+  "chunk.declared": [234, {}],
+  "chunk.room": [235, {}],
 } as const;
 
 export const s3Answers = {
+  /** A node's release, and the size of its disks that take chunks. */
+  "chunk.report-is": [233, { release: u32, capacityBytes: u53 }],
+  /** `digests` is null until the node has applied its settings. */
+  "chunk.declared-are": [234, { digests: nullable(declaredDigests) }],
+  /** The bytes that chunks may still take, and whether the node refuses new ones. */
+  "chunk.room-is": [235, { bytes: u53, isShort: flag }],
   "table.done": [
     240,
     { stamp: u53, timeMs: u53, ...effect, items: list(struct(effect), DELETE_COUNT_MAX) },

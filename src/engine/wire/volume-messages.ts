@@ -43,6 +43,8 @@ export const ITEMS_MAX = 4_096;
 export const DATA_BLOCKS_MAX = 256;
 export const EMPTY_BLOCKS_MAX = 8_192;
 const JSON_BYTES_MAX = 4 * 1_024 * 1_024;
+/** The padding of a probe that measures a link. */
+export const PADDING_BYTES = 256 * 1_024;
 const ENTRIES_BYTES_MAX = 1_024 * 1_024;
 const TRAIL_BYTES_MAX = 4 * 1_024 * 1_024;
 export const TRAIL_DIGESTS_MAX = 4_096;
@@ -242,15 +244,12 @@ export const volumeRequests = {
   "volume.delete": [202, { name, id: u53 }],
   /** Lists the volume maps. `stored` has the IDs of the volumes for which the requesting node has folders. */
   "volume.list": [203, { local: flag, stored: ids }],
-  /** The first frame of a connection that carries `volumeMessages` from then on. */
+  /** What 0.9.0 has in place of a greeting: the connection carries `volumeMessages` from then on. */
   "volume.link": [204, {}],
   /** Retires an NBD export name, which may be empty, so that no other volume can take it; or frees it again. */
   "volume.retire": [206, { name, isRetired: flag }],
   "volume.name-req": [207, { local: flag, name }],
-  /**
-   * The first frame of a connection that carries the volume messages of one worker thread (lane), other
-   * than lane 0.
-   */
+  /** The same as `volume.link`, from a worker thread (lane) other than lane 0. */
   "volume.lane-link": [208, { lane: u8 }],
   /** Deletes a volume that is assigned to this attachment. `volume.delete` refuses an assigned one. */
   "volume.delete-assigned": [209, { name, id: u53, attachment }],
@@ -342,6 +341,8 @@ export const volumeMessages = messages({
   "volume.changed": [33, {}],
   /** Asks a volume's owner for blocks of a snapshot. */
   "volume.snapshot-read": [34, { ...call, volume: u53, snapshot: u53, first: u32, count: u32 }],
+  /** Asks how a node is. With `passTo`, it first times a padded probe to that node. */
+  "volume.probe": [35, { ...call, passTo: nullable(name), padding: bytes(PADDING_BYTES) }],
 
   // Replies to calls.
   "volume.done": [40, { ...call }],
@@ -352,6 +353,17 @@ export const volumeMessages = messages({
   "volume.entries": [44, { ...call, entries: bytes(ENTRIES_BYTES_MAX), next: blockField }],
   "volume.ranges": [45, { ...call, ranges, next: blockField }],
   "volume.polled": [46, { ...call, hearsOwner: flag }],
+  /** `arrivedUs` is on the replying node's clock. `passedUs` is the time of the probe to `passTo`. */
+  "volume.probed": [
+    54,
+    {
+      ...call,
+      isStopping: flag,
+      freeBytes: u53,
+      arrivedUs: nullable(u53),
+      passedUs: nullable(u53),
+    },
+  ],
   "volume.result": [47, { ...call, json: text(JSON_BYTES_MAX) }],
   /** The requested blocks of a snapshot. `data` is empty if they cannot be read. */
   "volume.blocks": [48, { ...call, data: bytes(DATA_BLOCKS_MAX * BLOCK_BYTES) }],

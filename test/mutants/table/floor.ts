@@ -12,7 +12,7 @@ export const floorMutants: readonly Mutant[] = [
   {
     name: "floor.any-release",
     test: SIMULATED,
-    edits: [["(answer.block?.[1] ?? 0) >= FLOOR_FORMAT", "true"]],
+    edits: [['if («release < FLOOR_FORMAT») return "older";', "false"]],
   },
   {
     name: "floor.sends-early",
@@ -23,5 +23,15 @@ export const floorMutants: readonly Mutant[] = [
     name: "floor.serves-early",
     test: ["wire/floor", "serves no request"],
     edits: [["if (refusal !== null) return connection.channel.fail(refusal);", ""]],
+  },
+  {
+    name: "floor.serves-later-release",
+    test: ["wire/greeting", "the one after it"],
+    edits: [["if («RELEASE_FORMAT < floor»)", "false"]],
+  },
+  {
+    name: "floor.greeted-by-older",
+    test: ["wire/greeting", "below the floor"],
+    edits: [["if («release < FLOOR_FORMAT») return belowFloorError(caller);", "false"]],
   },
 ];

@@ -152,11 +152,12 @@ const members: Crowd = {
     const what = PIECE_KIND.entries;
     const read: WireRequest = { kind: "copy.read", log, epoch, what, level: 0, from: 0, to: 256 };
     const first = Promise.withResolvers<Uint8Array>();
-    const channel = openStream(linkAddressOf(identityOf(config), config.self), read, {
+    const channel = openStream(linkAddressOf(identityOf(config), config.self), {
       frame: first.resolve,
       drained() {},
       closed: first.reject,
     });
+    channel.send(requests.encodePieces(read, 0));
     expect(readPayload(await first.promise, answers).body.kind).toBe("copy.piece");
     channel.setReading(false);
     for (let id = 1; id <= 64; id++) channel.send(requests.encodePieces(read, id));

@@ -60,6 +60,13 @@ export const nodeErrors = {
     "a node runs a release that is older than the previous one, so it was not used",
     'upgrade that node; one that was upgraded too early can go back only while most nodes have not been upgraded; see "Upgrade" in docs/operations.md',
   ),
+  UNKNOWN_REQUEST: row(
+    6,
+    503,
+    false,
+    "a node was sent a request that its release does not have",
+    'finish the upgrade of every node; see "Upgrade" in docs/operations.md',
+  ),
   IDENTITY_MODE: row(
     4,
     403,

@@ -20,8 +20,8 @@ const LINKS_SHOWN_MAX = 32;
 const STEPS_SHOWN_MAX = 8;
 /** Matches the trace line of a message, and captures its kind. */
 export const MESSAGE_LINE = /^\S+ → \S+ +(\S+)/;
-/** Matches a gateway's background requests for the others' clocks and, with the reserved chunk 0, their releases. */
-const ASIDE = / chunk\.(clock|read id=0\.0\/)/;
+/** Matches a gateway's background requests for the others' clocks, releases, settings and room, and their answers. */
+const ASIDE = / chunk\.(clock|report|declared|room)/;
 const EVENTS_SHOWN = 20;
 const PRINTED_SEARCHED = 100;
 /** Matches a remark, which may be appended to an event after its line was printed. */
@@ -119,9 +119,7 @@ export function causalMessages(causes: CausalLog, number: number, first: number)
   let event = causes.at(number);
   for (; event !== null && event.number >= first; event = causes.at(event.cause)) {
     const kind = MESSAGE_LINE.exec(event.text)?.[1];
-    const isAside = ASIDE.test(
-      kind === "chunk.block" ? (causes.at(event.cause)?.text ?? "") : event.text,
-    );
+    const isAside = ASIDE.test(event.text);
     if (kind !== undefined && !isAside && !byKind.has(kind)) byKind.set(kind, event);
     if (byKind.size === STEPS_SHOWN_MAX) break;
   }

@@ -171,8 +171,17 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "chunk.log-find": "A node asks a frontend how many of an audit's leaves it has published.",
   "chunk.log-has":
     "A frontend says how many of those leaves it has published, with a proof if one was wanted.",
+  "chunk.report": "A node asks another for its release and its capacity.",
+  "chunk.report-is": "A node reports its release and its capacity.",
+  "chunk.declared": "A node asks another which keys, users and public buckets its settings name.",
+  "chunk.declared-are": "A node lists the digests of the access that its settings name.",
+  "chunk.room": "A node asks another how much room it has for chunks.",
+  "chunk.room-is": "A node reports its room for chunks.",
   "chunk.clock": "A node asks a voter for the time.",
   "chunk.clock-is": "A voter reports its time.",
+
+  "link.greeting": "A real node opens a link, and tells its release and what the link is for.",
+  "link.welcome": "A real node accepts a link, and tells its own release.",
 
   "join.hello": "A node asks another whether it is empty or belongs to a cluster.",
   "join.report": "A node says whether it is empty or a member, and what it has proposed.",
@@ -226,6 +235,8 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "volume.trail": "A mirror returns the hashes of its latest transactions.",
   "volume.poll": "A mirror asks another whether it still hears the owner, before it takes over.",
   "volume.polled": "A mirror says whether it still hears the owner.",
+  "volume.probe": "A node asks whether another is up and has space, or times the link to it.",
+  "volume.probed": "A node tells its free space, whether it is stopping, and when the probe came.",
   "volume.command": "A node passes a command for a volume on to another node.",
   "volume.result": "A node returns the result of a `volume.command`.",
   "volume.wake": "A node tells a mirror's node that a volume is wanted and needs an owner.",

@@ -1,9 +1,12 @@
 /**
  * Routes each request on the peer port to the replica, to S3, to the volumes or to the log.
  */
+
 import type { DaemonAnswer } from "../../assembly/assemble.ts";
 import { EngineError } from "../../base/errors.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
+import { futureOf, toPromise } from "../../host/task.ts";
+import { answerChunkZero, readsChunkZero } from "../../operations/disguises/chunk-zero.ts";
 import { RecentCallers } from "../../operations/join/callers.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import type { Answer } from "../../wire/messages.ts";
@@ -32,10 +35,12 @@ export function listenOnPeerPort(
     onRequest: (from, body) => {
       if (from !== node.self.name) callers.heard(from);
       if (replica.handles(body)) return replica.request(from, body);
+      if (readsChunkZero(body))
+        return toPromise(answerChunkZero(body, (each) => futureOf(daemon.s3.request(each))));
       if (daemon.s3.handles(body)) return daemon.s3.request(body);
       return log.request(from, body).then(wireAnswer);
     },
-    moverOf: (body) => volumes()?.moverOf(body) ?? daemon.s3.moverOf(body),
+    moverOf: (use) => volumes()?.moverOf(use) ?? daemon.s3.moverOf(use),
     onRefused: ({ code, message: reason }) => {
       daemon.mark(`link.refused.${code}`, reason);
       if (code === "HANDSHAKE_FAILED" || code === "PEER_UNKNOWN")

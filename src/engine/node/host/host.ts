@@ -10,6 +10,7 @@ import type { MarkText } from "../../host/mark.ts";
 import { Future } from "../../host/task.ts";
 import { afterRest } from "../../os/beat.ts";
 import { monotonicMs } from "../../os/clock.ts";
+import type { LinkUse } from "../../wire/link-messages.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LinkConfig } from "../link/member-links.ts";
 import { DiskFiles } from "./files.ts";
@@ -19,8 +20,8 @@ import { MemberCalls } from "./member-calls.ts";
 
 export type HostOptions = {
   readonly config: LinkConfig & { readonly dir: string };
-  /** A request that is sent first on each new link to a member. Its reply is dropped. */
-  readonly firstRequest?: WireRequest;
+  /** What the links of `call` are for, if not for the members' main threads. */
+  readonly linkUse?: LinkUse;
   /** Sends a request to this node's replica. */
   request(from: NodeId, body: WireRequest, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: MarkText): void;
@@ -41,7 +42,7 @@ abstract class BareHost implements Omit<Host, "files"> {
     this.options = options;
     this.self = config.self.name;
     this.mark = options.mark;
-    this.calls = new MemberCalls(config, options.firstRequest ?? null);
+    this.calls = new MemberCalls(config, options.linkUse);
   }
 
   members(): readonly NodeId[] {

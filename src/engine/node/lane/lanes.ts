@@ -9,7 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { toPromise } from "../../host/task.ts";
-import type { ReleaseFloor } from "../../operations/floor.ts";
+import type { ReleaseFloor } from "../../operations/disguises/release-probe.ts";
 import { startThread } from "../../os/self.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";

@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { MemberConfig, NodeConfig } from "../../config/config.ts";
 import type { MarkText } from "../../host/mark.ts";
 import type { LogAccess } from "../../http/access.ts";
-import type { ReleaseVerdict } from "../../operations/floor.ts";
+import type { ReleaseVerdict } from "../../operations/disguises/release-probe.ts";
 import type { UnappliedChanges } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";

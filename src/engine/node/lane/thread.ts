@@ -52,7 +52,7 @@ const links = new Connections({
   allow: () => allowed,
   onRequest: async (_, body) =>
     s3?.request(body) ?? refused("NOT_READY", "this lane has no chunks"),
-  onStream: (from, body, stream) => volumes?.accept(from, body, stream) ?? null,
+  onStream: (from, lane, stream) => volumes?.accept(from, lane, stream) ?? null,
   limits: { peerCountMax: LANES_MAX + 2 },
   onRefused: ({ code, message }) => hosting.mark(`link.refused.${code}`, message),
 });

@@ -225,12 +225,13 @@ export class Channel {
     this.isOutputHeld = true;
   }
 
-  /** Sends the frames that were kept back. The handshake must be done. */
-  sendHeld(): void {
+  /** Sends `first`, and then the frames that were kept back. The handshake must be done. */
+  sendHeld(first: readonly Uint8Array[] | null = null): void {
     this.isOutputHeld = false;
     const early = this.early;
     this.early = [];
     for (const part of early.flat()) this.waitingBytes -= part.length;
+    if (first !== null) this.send(first);
     for (const parts of early) this.send(parts);
   }
 

@@ -2,8 +2,8 @@
  * The requesting end of a link between nodes (docs/design/wire.md). Each direction has its own
  * encrypted connection: the node that opened it sends requests, and the other (`listener.ts`)
  * replies in any order. A frame is an 8-byte request ID and one message. The loss of a link is
- * reported once, and the caller opens a new one. All waits are bounded. Never resends, and never
- * interprets a message.
+ * reported once, and the caller opens a new one. All waits are bounded. Never resends, and
+ * interprets no message but the answer to its greeting.
  */
 
 import { readU64be } from "../../base/bytes.ts";
@@ -12,7 +12,9 @@ import type { NodeId } from "../../base/ids.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import { DEAD_LINK_MS, LinkWatch } from "../../host/link-watch.ts";
 import { toPromise } from "../../host/task.ts";
-import type { ReleaseFloor } from "../../operations/floor.ts";
+import { firstRequestOf } from "../../operations/disguises/first-request.ts";
+import { type ReleaseFloor, refusalOf } from "../../operations/disguises/release-probe.ts";
+import { greetingOf } from "../../operations/floor.ts";
 import { random } from "../../os/random.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import {
@@ -21,7 +23,14 @@ import {
   handshakeKeys,
   startClient,
 } from "../../wire/handshake.ts";
-import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
+import { FOR_REQUESTS, type LinkUse } from "../../wire/link-messages.ts";
+import {
+  type Answer,
+  answers,
+  refusalError,
+  requests,
+  type WireRequest,
+} from "../../wire/messages.ts";
 import {
   CHANNEL_LIMITS,
   Channel,
@@ -54,7 +63,7 @@ const LINK_LIMITS: LinkLimits = {
   queueBytesMax: 4 * FRAME_BYTES_MAX,
 };
 
-const REQUEST_ID_BYTES = 8;
+export const REQUEST_ID_BYTES = 8;
 
 /** Caches each identity's handshake keys, which take milliseconds to derive. */
 const keysOf = new WeakMap<LinkIdentity, HandshakeKeys>();
@@ -101,7 +110,9 @@ export type LinkAddress = {
   readonly identity: LinkIdentity;
   /** The Ed25519 public key with which the peer must authenticate. */
   readonly peerKey: Uint8Array;
-  /** Judges the peer's release before anything is sent. Only the probe for that release goes without. */
+  /** What the greeting says that the link is for. The default is `FOR_REQUESTS`. */
+  readonly use?: LinkUse;
+  /** Finds out whether the peer knows the greeting. Only its own probes go without, and greet by themselves. */
   readonly floor?: ReleaseFloor;
 };
 
@@ -150,38 +161,49 @@ async function dial(
   }
 }
 
-/** Opens an encrypted connection that sends the request `first`, and then carries the caller's raw frames. */
-export function openStream(
-  options: LinkAddress,
-  first: WireRequest,
-  hooks: Omit<ChannelHooks, "opened">,
-): Channel {
-  const channel = openChannel(options, CHANNEL_LIMITS, hooks);
-  channel.send(requests.encodePieces(first, 0));
-  return channel;
-}
+/** Opens an encrypted connection that carries the caller's raw frames behind its greeting. */
+export const openStream = (address: LinkAddress, hooks: Omit<ChannelHooks, "opened">): Channel =>
+  openChannel(address, CHANNEL_LIMITS, hooks);
 
-/** Starts connecting a channel, which sends nothing until the floor has accepted the peer. */
+/**
+ * Starts connecting a channel, which sends nothing until the floor has accepted the peer. Its first frame
+ * is then the greeting, and the first one back is the answer to that, which `hooks` do not get.
+ */
 function openChannel(
   address: LinkAddress,
   limits: ChannelLimits,
   hooks: Omit<ChannelHooks, "opened">,
 ): Channel {
-  const { to, floor } = address;
-  const opened = (): void => {
-    if (floor === undefined) return;
-    const link = floor.opened(to);
-    channel.onOver(link.closed);
-    void toPromise(link.refusal()).then((refusal) =>
-      refusal === null ? channel.sendHeld() : channel.fail(refusal),
-    );
+  const { to, floor, use = FOR_REQUESTS } = address;
+  let awaitsWelcome = false;
+  const greet = async (floor: ReleaseFloor): Promise<void> => {
+    channel.onOver(floor.opened(to));
+    const verdict = await toPromise(floor.verdictOn(to));
+    const refusal = refusalOf(to, verdict);
+    if (refusal !== null) return channel.fail(refusal);
+    awaitsWelcome = verdict === "current";
+    const first = awaitsWelcome ? greetingOf(use) : firstRequestOf(use);
+    channel.sendHeld(first && requests.encodePieces(first, 0)); // no request has this ID
+  };
+  const takeWelcome = (payload: Uint8Array): void => {
+    awaitsWelcome = false;
+    const answer = channel.attempt(() => readPayload(payload, answers))?.body;
+    if (answer?.kind === "refused") channel.fail(refusalError(answer));
   };
   const channel: Channel = new Channel({
     name: `${to} at ${address.host}:${address.port}`,
     limits,
     first: startClient(identityKeys(address.identity), address.peerKey, newEphemeralSeed()),
     allows: () => true, // the client's allow list is the one key that it asked for
-    hooks: { opened, ...hooks },
+    hooks: {
+      opened: () => void (floor && greet(floor)),
+      frame: (payload) => (awaitsWelcome ? takeWelcome(payload) : hooks.frame(payload)),
+      drained: () => hooks.drained(),
+      closed: (reason) => {
+        if (awaitsWelcome) floor?.doubt(to);
+        hooks.closed(reason);
+      },
+    },
   });
   if (floor !== undefined) channel.holdOutput();
   void dial(channel, address);

@@ -9,19 +9,29 @@ import { freeBuffer, toHex } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { toPromise } from "../../host/task.ts";
+import { useToldBy } from "../../operations/disguises/first-request.ts";
 import {
-  isReleaseProbe,
-  type JudgedLink,
   RELEASE_ANSWER,
   type ReleaseFloor,
-} from "../../operations/floor.ts";
+  refusalOf,
+  verdictOnProber,
+} from "../../operations/disguises/release-probe.ts";
+import { judgeGreeting, WELCOME } from "../../operations/floor.ts";
 import { descriptorShare } from "../../os/descriptors.ts";
 import { type Endpoint, listenError } from "../../os/endpoint.ts";
 import { memoryLimit } from "../../os/memory-limit.ts";
 import { adoptSocket } from "../../os/move-socket.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import { type HandshakeStep, type LinkSession, startServer } from "../../wire/handshake.ts";
-import { type Answer, answers, refused, requests, type WireRequest } from "../../wire/messages.ts";
+import type { LinkUse } from "../../wire/link-messages.ts";
+import {
+  type Answer,
+  answers,
+  type RequestOf,
+  refused,
+  requests,
+  type WireRequest,
+} from "../../wire/messages.ts";
 import {
   CHANNEL_LIMITS,
   Channel,
@@ -30,7 +40,13 @@ import {
   channelHandlers,
   type MovedChannel,
 } from "./channel.ts";
-import { identityKeys, type LinkIdentity, newEphemeralSeed, readPayload } from "./link.ts";
+import {
+  identityKeys,
+  type LinkIdentity,
+  newEphemeralSeed,
+  REQUEST_ID_BYTES,
+  readPayload,
+} from "./link.ts";
 
 export type ListenLimits = ChannelLimits & {
   /**
@@ -80,17 +96,17 @@ type ConnectionOptions = {
    * removed key is disconnected at once.
    */
   allow(): ReadonlyMap<string, NodeId>;
-  /** Judges a peer's release before its first request is served. */
+  /** Judges the release of a peer that does not greet, before its first request is served. */
   readonly floor?: ReleaseFloor;
   /** Handles a peer's request. An EngineError becomes a `refused` answer; any other error stops the node. */
   onRequest(from: NodeId, body: WireRequest): Promise<Answer>;
   /**
-   * Called for a connection's first request. A returned function hands the connection to another
+   * Called for a connection's greeting. A returned function hands the connection to another
    * thread, and resolves when it has ended there.
    */
-  moverOf?(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null;
-  /** Lets a request turn its connection into a raw stream: the returned hooks get all further frames. */
-  onStream?(from: NodeId, body: WireRequest, channel: Channel): StreamHooks | null;
+  moverOf?(use: LinkUse): ((link: MovedChannel) => Promise<void>) | null;
+  /** Takes a link for volumes, which is a raw stream: the returned hooks get all further frames. */
+  onStream?(from: NodeId, lane: number, channel: Channel): StreamHooks | null;
   /** Reports, for logging, why a connection was refused or ended without a goodbye. */
   onRefused?(reason: EngineError): void;
   readonly limits?: Partial<ListenLimits>;
@@ -137,11 +153,23 @@ type Connection = {
   readonly channel: Channel;
   /** The authenticated peer, or null until the handshake is done. */
   peer: { readonly node: NodeId; readonly keyHex: string } | null;
-  /** The link as the floor counts it, until the floor has accepted it. */
-  unjudged: JudgedLink | null;
+  /** Whether the peer's release has been accepted. */
+  isJudged: boolean;
   stream: StreamHooks | null;
   inFlightCount: number;
   heldBytes: number;
+};
+
+/** A request as it arrived. `body` is null if this release does not know its tag. */
+type Received<Body = WireRequest> = {
+  readonly requestId: number;
+  readonly body: Body;
+  readonly payload: Uint8Array;
+};
+
+const knownRequests = {
+  decode: (raw: Uint8Array, at: number): WireRequest | null =>
+    requests.isUnknown(raw, at) ? null : requests.decode(raw, at),
 };
 
 /** All connections of a listener. Sets keep the order of arrival, so the first is the oldest. */
@@ -234,7 +262,7 @@ export class Connections {
     const connection: Connection = {
       channel,
       peer: null,
-      unjudged: null,
+      isJudged: false,
       stream: null,
       inFlightCount: 0,
       heldBytes: 0,
@@ -300,8 +328,8 @@ export class Connections {
       return;
     }
     connection.peer = { node, keyHex };
-    connection.unjudged = this.options.floor?.opened(node) ?? null;
-    if (connection.unjudged !== null) connection.channel.onOver(connection.unjudged.closed);
+    if (this.options.floor !== undefined)
+      connection.channel.onOver(this.options.floor.opened(node));
     const others = [...this.open].filter(
       (each) => each.peer?.keyHex === keyHex && each.stream === null,
     );
@@ -327,36 +355,93 @@ export class Connections {
       stream.frame(payload);
       return;
     }
-    const request = channel.attempt(() => readPayload(payload, requests));
+    const request = channel.attempt(() => readPayload(payload, knownRequests));
     if (request === null) return;
-    if (isReleaseProbe(request.body)) {
-      this.options.floor?.heard(peer.node);
-      channel.send(answers.encodePieces(RELEASE_ANSWER, request.requestId));
+    const { requestId, body } = request;
+    if (body === null) {
+      const text = `${this.options.identity.node} has no request with the tag ${payload[REQUEST_ID_BYTES]}`;
+      this.reply(connection, requestId, refused("UNKNOWN_REQUEST", text));
+    } else if (body.kind === "link.greeting")
+      this.greet(connection, peer.node, { requestId, body, payload });
+    else if (!this.takeUngreeted(connection, peer.node, { requestId, body, payload }))
+      void this.serve(connection, peer.node, { requestId, body, payload });
+  }
+
+  private reply(connection: Connection, requestId: number, answer: Answer): void {
+    connection.channel.send(answers.encodePieces(answer, requestId));
+    if (connection.stream === null) this.regulate(connection);
+  }
+
+  /** Answers a greeting, unless the link moves: the thread that takes it gets the greeting again. */
+  private greet(
+    connection: Connection,
+    from: NodeId,
+    request: Received<RequestOf<"link.greeting">>,
+  ): void {
+    const use = judgeGreeting(this.options.identity.node, from, request.body);
+    if (use instanceof EngineError) {
+      this.turnAway(connection, request.requestId, use);
       return;
     }
-    if (connection.unjudged !== null) {
-      void this.judge(connection, connection.unjudged, payload);
-      return;
-    }
-    const mover = channel.isMovable ? this.options.moverOf?.(request.body) : null;
+    this.options.floor?.learn(from, "current");
+    connection.isJudged = true;
+    if (this.settle(connection, from, use, request))
+      this.reply(connection, request.requestId, WELCOME);
+  }
+
+  /** Puts a link to its use. Returns false if it has moved to another thread, or is closed. */
+  private settle(connection: Connection, from: NodeId, use: LinkUse, request: Received): boolean {
+    const { channel } = connection;
+    const mover = channel.isMovable ? this.options.moverOf?.(use) : null;
     if (mover != null) {
-      void this.move(connection, payload, mover);
-      return;
+      void this.move(connection, request.payload, mover);
+      return false;
     }
-    connection.stream = this.options.onStream?.(peer.node, request.body, channel) ?? null;
-    if (connection.stream === null) void this.serve(connection, peer.node, request, payload.length);
+    if (use.purpose !== "volumes") return true;
+    connection.stream = this.options.onStream?.(from, use.lane, channel) ?? null;
+    if (connection.stream !== null) return true;
+    const text = `the volumes of ${this.options.identity.node} are not open`;
+    this.turnAway(connection, request.requestId, new EngineError("NOT_READY", text));
+    return false;
+  }
+
+  /** Closes a link after telling the caller why. No frame behind this request is read. */
+  private turnAway(connection: Connection, requestId: number, reason: EngineError): void {
+    this.reply(connection, requestId, refused(reason.code, reason.message));
+    this.forget(connection);
+    this.count(reason);
+    connection.channel.close();
+  }
+
+  /** Handles what 0.9.0 has in place of a greeting. Returns false if the request is to be served now. */
+  private takeUngreeted(connection: Connection, from: NodeId, request: Received): boolean {
+    const { floor } = this.options;
+    const verdict = verdictOnProber(request.body);
+    if (verdict !== null) {
+      floor?.learn(from, verdict);
+      this.reply(connection, request.requestId, RELEASE_ANSWER);
+      return true;
+    }
+    if (floor !== undefined && !connection.isJudged) {
+      void this.judge(connection, from, floor, request.payload);
+      return true;
+    }
+    const use = useToldBy(request.body);
+    if (use === null) return false;
+    return !this.settle(connection, from, use, request) || connection.stream !== null;
   }
 
   /** Holds a connection at its first request until the floor has decided. */
   private async judge(
     connection: Connection,
-    link: JudgedLink,
+    from: NodeId,
+    floor: ReleaseFloor,
     payload: Uint8Array,
   ): Promise<void> {
     const goOn = connection.channel.postpone(payload);
-    const refusal = await toPromise(link.refusal());
+    const refusal = refusalOf(from, await toPromise(floor.verdictOn(from)));
     if (refusal !== null) return connection.channel.fail(refusal);
-    connection.unjudged = null;
+    connection.isJudged = true;
     goOn();
   }
 
@@ -376,8 +461,7 @@ export class Connections {
   private async serve(
     connection: Connection,
     from: NodeId,
-    { requestId, body }: { requestId: number; body: WireRequest },
-    bytes: number,
+    { requestId, body, payload: { length: bytes } }: Received,
   ): Promise<void> {
     // Forwarded writes wait in the replica's queue, which has its own limit.
     const count = body.kind === "paxos.call" ? 0 : 1;

@@ -9,13 +9,12 @@ import { EngineError } from "../../base/errors.ts";
 import { type NodeId, REGISTER } from "../../base/ids.ts";
 import type { MemberConfig, NodeConfig } from "../../config/config.ts";
 import { DEAD_LINK_MS } from "../../host/link-watch.ts";
-import { futureOf, type Task } from "../../host/task.ts";
+import { type Task, taskOf, toPromise } from "../../host/task.ts";
 import {
-  RELEASE_PROBE,
+  probeRelease,
   ReleaseFloor,
   type ReleaseVerdict,
-  verdictOf,
-} from "../../operations/floor.ts";
+} from "../../operations/disguises/release-probe.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { type LinkPurpose, linkPurposeOf } from "../../wire/paxos-messages.ts";
 import type { OpenTransport } from "../../wire/transport.ts";
@@ -49,18 +48,20 @@ const floors = new WeakMap<LinkConfig, ReleaseFloor>();
 /** Returns the floor that the links of one config share. A worker thread first calls this with a `probe` of its own. */
 export function floorOf(
   node: LinkConfig,
-  probe = (to: NodeId): Task<ReleaseVerdict> => probeRelease(node, to),
+  probe = (to: NodeId): Task<ReleaseVerdict> => probeMember(node, to),
 ): ReleaseFloor {
   return floors.getOrInsertComputed(node, () => new ReleaseFloor(node.self.name, probe));
 }
 
 /** Asks a member for its release on a link of its own, since the first frame of another link picks its thread. */
-function* probeRelease(node: LinkConfig, to: NodeId): Task<ReleaseVerdict> {
+function* probeMember(node: LinkConfig, to: NodeId): Task<ReleaseVerdict> {
   const member = node.members.find(({ name }) => name === to);
   if (member === undefined) return "down";
-  const address = linkAddressOf(identityOf(node), member);
-  return verdictOf(yield* futureOf(callOnce(address, RELEASE_PROBE, DEAD_LINK_MS)));
+  return yield* probeAt(linkAddressOf(identityOf(node), member), DEAD_LINK_MS);
 }
+
+const probeAt = (address: LinkAddress, withinMs: number): Task<ReleaseVerdict> =>
+  probeRelease((request) => taskOf(callOnce(address, request, withinMs)));
 
 /**
  * Whether a member answers at an address that the config does not have yet. It gets only the probe for
@@ -71,8 +72,7 @@ export async function answersAt(
   member: MemberConfig,
   withinMs: number,
 ): Promise<boolean> {
-  const answer = await callOnce(linkAddressOf(identityOf(node), member), RELEASE_PROBE, withinMs);
-  return !(answer instanceof EngineError);
+  return (await toPromise(probeAt(linkAddressOf(identityOf(node), member), withinMs))) !== "down";
 }
 
 /** Returns a function that looks up a member's current address and key, or throws UNKNOWN_NODE. */

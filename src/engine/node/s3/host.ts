@@ -36,11 +36,12 @@ import { divideTransitBudget } from "../../s3/api/data/transit.ts";
 import { type GatewayOptions, S3Gateway } from "../../s3/api/gateway.ts";
 import { issuersIn, type ProviderProblem, SignIn } from "../../s3/api/sign-in/sign-in.ts";
 import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
-import { HANDOFF_CHUNK_ID, type MainChunkCalls } from "../../s3/chunks/lane.ts";
+import type { MainChunkCalls } from "../../s3/chunks/lane.ts";
 import type { ChunkSpan } from "../../s3/chunks/transfer/reader.ts";
 import { loadChecksums } from "../../s3/protocol/checksums.ts";
 import type { S3Request, S3Response } from "../../s3/protocol/request.ts";
 import { S3Node } from "../../s3/service/node.ts";
+import type { LinkUse } from "../../wire/link-messages.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { answerConsole, type ConsoleParts } from "../console/answer.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
@@ -279,9 +280,8 @@ export class S3Host {
   }
 
   /** Returns a function that moves a peer's connection to a worker, if the peer's own worker thread opened it. */
-  moverOf(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null {
-    const isOfLane = body.kind === "chunk.read" && body.id === HANDOFF_CHUNK_ID;
-    return isOfLane && this.table !== null ? this.openLanes().takeLink : null;
+  moverOf({ purpose }: LinkUse): ((link: MovedChannel) => Promise<void>) | null {
+    return purpose === "chunks" && this.table !== null ? this.openLanes().takeLink : null;
   }
 
   /** The stored bytes of some chunks, for a backup. */

@@ -17,12 +17,7 @@ import { hashSpans, readRawSpans, storeBody } from "../../s3/api/data/jobs.ts";
 import { TransferSlots } from "../../s3/api/data/transfers.ts";
 import { divideTransitBudget, TransitBudget } from "../../s3/api/data/transit.ts";
 import { type S3Settings, SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
-import {
-  ChunkLane,
-  HANDOFF_CHUNK_ID,
-  type IoByteCounts,
-  type LaneDeps,
-} from "../../s3/chunks/lane.ts";
+import { ChunkLane, type IoByteCounts, type LaneDeps } from "../../s3/chunks/lane.ts";
 import { loadChecksums } from "../../s3/protocol/checksums.ts";
 import { S3Error } from "../../s3/protocol/errors.ts";
 import type { ReadPlan, ResponseHead } from "../../s3/protocol/plans.ts";
@@ -75,10 +70,7 @@ class NodeLaneDeps extends LaneHost implements LaneDeps {
 
   constructor(options: Options, number: number, traffic: IoByteCounts) {
     const { s3, chunkLanes: lanes } = options.config;
-    super(
-      { ...options, firstRequest: { kind: "chunk.read", id: HANDOFF_CHUNK_ID, index: 1 } },
-      lanes,
-    );
+    super({ ...options, linkUse: { purpose: "chunks", lane: number } }, lanes);
     this.settings = s3;
     this.number = number;
     this.laneCount = lanes;

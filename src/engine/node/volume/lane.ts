@@ -11,13 +11,14 @@ import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import type { Task } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
+import { undisguised } from "../../operations/disguises/volume-zero.ts";
 import { handOverVolumes } from "../../operations/drain.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { LaneContext } from "../../volume/lanes.ts";
 import type { TokenVerdict } from "../../volume/nbd/handshake.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import { listVolumeWaits } from "../../volume/waits.ts";
-import type { WireRequest } from "../../wire/messages.ts";
+import type { LinkUse } from "../../wire/link-messages.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import type { LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
@@ -109,13 +110,9 @@ export class VolumeLane {
     });
   }
 
-  /** Takes a peer's connection if its first request makes it a volume link. */
-  accept(from: NodeId, body: WireRequest, channel: Channel): StreamHooks | null {
-    if (this.opened === null) return null;
-    if (body.kind === "volume.link") return this.opened.links.accept(from, channel);
-    return body.kind === "volume.lane-link"
-      ? this.opened.links.accept(from, channel, body.lane)
-      : null;
+  /** Takes the link of a peer's lane. Returns null until the volumes are open. */
+  accept(from: NodeId, lane: number, channel: Channel): StreamHooks | null {
+    return this.opened?.links.accept(from, channel, lane) ?? null;
   }
 
   cutLinks(members: readonly NodeId[]): void {
@@ -144,11 +141,10 @@ class OpenVolumes {
       this.halted.resolve();
       options.halt(error);
     };
-    const first: WireRequest =
-      lane.number === 0 ? { kind: "volume.link" } : { kind: "volume.lane-link", lane: lane.number };
+    const use: LinkUse = { purpose: "volumes", lane: lane.number };
     this.links = new VolumeLinks(config.self.name, {
-      dial: (to, hooks) => openStream(addressOf(to), first, hooks),
-      receive: (from, message) => this.host.isOver || this.node.receive(from, message),
+      dial: (to, hooks) => openStream({ ...addressOf(to), use }, hooks),
+      receive: (from, message) => this.host.isOver || this.node.receive(from, undisguised(message)),
       lost: (peer) => {
         if (lane.count > 1) main.notify("lost", peer);
         this.node.lost(peer);

@@ -5,12 +5,13 @@
  * sealing a frame costs more than handling a ping. Hot path.
  */
 
-import { freeBuffer } from "../../base/bytes.ts";
+import { freeBuffer, readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import { LinkWatch, RECEIPT_MS } from "../../host/link-watch.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
+import { volumeFailed } from "../../volume/calls.ts";
 import {
   type VolumeMessage,
   type VolumeMessageOf,
@@ -38,6 +39,10 @@ export type LinkHooks = {
 type Outgoing = { readonly channel: Channel; readonly watch: LinkWatch; close(): void };
 type Incoming = { readonly channel: Channel; confirmedBytes: number };
 type Beats = { pings: VolumeMessageOf<"volume.ping">[]; acks: VolumeMessageOf<"volume.ack">[] };
+
+/** The ID of a call that this release does not know, or null. Every call has its ID right behind its tag. */
+const unknownCallIn = (payload: Uint8Array): number | null =>
+  volumeMessages.isUnknown(payload) && payload.length > 8 ? readU64be(payload, 1) : null;
 
 export class VolumeLinks {
   readonly bufferPool = new BufferPool(false);
@@ -106,6 +111,9 @@ export class VolumeLinks {
     this.outgoing.heard(from);
     return {
       frame: (payload) => {
+        const call = unknownCallIn(payload);
+        if (call !== null)
+          return this.send(from, volumeFailed(call, `${this.self} has no call ${payload[0]}`));
         const message = channel.attempt(() => volumeMessages.decode(payload));
         if (message?.kind === "volume.write") this.payloads.set(message, payload);
         if (message?.kind === "volume.beats") this.takeBeats(from, message);

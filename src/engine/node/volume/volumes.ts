@@ -24,7 +24,7 @@ import { replicatedKeys } from "../../store/keys.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { laneOfName, newSharedCounters } from "../../volume/lanes.ts";
 import type { RegionComparison } from "../../volume/owner/verify.ts";
-import type { WireRequest } from "../../wire/messages.ts";
+import type { LinkUse } from "../../wire/link-messages.ts";
 import type { AcceptPolicy } from "../http/server.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import { LaneClients, LanePort } from "../lane/port.ts";
@@ -113,13 +113,11 @@ export class Volumes {
     else this.adminClients.accept(socket);
   }
 
-  /** Returns a function that moves a peer's connection to a worker, if its first request is for volumes, or null. */
-  moverOf(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null {
+  /** Returns a function that moves a peer's connection to a worker, if it is for volumes, or null. */
+  moverOf({ purpose, lane }: LinkUse): ((link: MovedChannel) => Promise<void>) | null {
+    if (purpose !== "volumes") return null;
     const { first } = this;
-    if (body.kind === "volume.link") return (link) => first.lane.takeLink(link);
-    if (body.kind === "volume.lane-link")
-      return (link) => (this.at(body.lane % this.laneCount) ?? first).lane.takeLink(link);
-    return null;
+    return (link) => (this.at(lane % this.laneCount) ?? first).lane.takeLink(link);
   }
 
   async answer(call: VolumeCall): Promise<object> {

@@ -1,6 +1,5 @@
 /**
- * The access that each member's settings name, such as `key app` or `public site`. A node tells it
- * behind its formats (upgrade.ts).
+ * The access that each member's settings name, such as `key app` or `public site`.
  */
 
 import { utf8 } from "../../base/bytes.ts";
@@ -8,22 +7,15 @@ import type { NodeId } from "../../base/ids.ts";
 import { sha256 } from "../../base/sha256.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { forEachTask, type Task } from "../../host/task.ts";
-import { fixed, list } from "../../wire/codec.ts";
-import { record } from "../../wire/record.ts";
-import { FORMAT_PROBE_ID } from "../../wire/s3-messages.ts";
+import type { Answer } from "../../wire/messages.ts";
+import { DECLARED_DIGEST_BYTES } from "../../wire/s3-messages.ts";
 import type { S3Deps } from "./deps.ts";
-import { FORMAT_REPORT_BYTES } from "./upgrade.ts";
 
-/** The block of `FORMAT_PROBE_ID` that has the names too. */
-export const DECLARED_INDEX = 1;
 const ANSWER_MS = 2_000;
 /** How long a member that has not answered delays no further change. */
 const SILENT_MS = 30_000;
-/** Names travel as digests, so that the most that settings can have fit one block. */
-const DIGEST_BYTES = 8;
-const digestsRecord = record("declared access", { digests: list(fixed(DIGEST_BYTES), 30_000) });
 
-const digestOf = (name: string): Uint8Array => sha256(utf8(name)).slice(0, DIGEST_BYTES);
+const digestOf = (name: string): Uint8Array => sha256(utf8(name)).slice(0, DECLARED_DIGEST_BYTES);
 
 export class DeclaredAccess {
   /** What this node's settings name, or null until it has applied them. */
@@ -38,9 +30,8 @@ export class DeclaredAccess {
     this.deps = deps;
   }
 
-  report(): Uint8Array {
-    const { own } = this;
-    return own === null ? new Uint8Array(0) : digestsRecord.encode({ digests: own.map(digestOf) });
+  report(): Answer {
+    return { kind: "chunk.declared-are", digests: this.own?.map(digestOf) ?? null };
   }
 
   /** Returns a test of whether any member names something, or null if one of them does not tell. */
@@ -73,19 +64,14 @@ export class DeclaredAccess {
     const { deps, told, silentSinceMs } = this;
     let toldCount = 0;
     yield* forEachTask(members, Math.max(1, members.length), function* (node) {
-      const call = deps.call(node, {
-        kind: "chunk.read",
-        id: FORMAT_PROBE_ID,
-        index: DECLARED_INDEX,
-      });
+      const call = deps.call(node, { kind: "chunk.declared" });
       if (!(yield* waitAtMost(deps, ANSWER_MS, call))) {
         silentSinceMs.set(node, deps.monotonicMs());
         return;
       }
       const answer = call.result();
-      const report = answer?.kind === "chunk.block" && answer.block?.subarray(FORMAT_REPORT_BYTES);
-      if (!report || report.length === 0) return;
-      told.set(node, new Set(digestsRecord.decode(report).digests.map((each) => each.toHex())));
+      if (answer?.kind !== "chunk.declared-are" || answer.digests === null) return;
+      told.set(node, new Set(answer.digests.map((each) => each.toHex())));
       toldCount++;
     });
     return toldCount;

@@ -14,7 +14,7 @@ import { type Future, type Task, whenAll } from "../../host/task.ts";
 import { TransferQueue } from "../../host/transfer-queue.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { possibleFilesOf, shardPlaceOf } from "../metadata/codes.ts";
-import { type ChunkId, chunkIdOf, chunkName } from "../metadata/schema.ts";
+import { type ChunkId, chunkName } from "../metadata/schema.ts";
 import {
   blockBytesIn,
   blockCountOf,
@@ -33,8 +33,6 @@ import { LayoutReader } from "./transfer/layout-reader.ts";
 import { ChunkMover } from "./transfer/mover.ts";
 import { WINDOW_BLOCKS_MAX } from "./transfer/transfer-window.ts";
 
-/** A sentinel chunk ID. Reading it first on a link makes the peer hand that link to a worker thread. */
-export const HANDOFF_CHUNK_ID = chunkIdOf(0, 1);
 /** The limit on chunks being received at once: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;
 /** The limit on new chunks queued for the garbage collector. A later sweep of the disks finds the rest. */

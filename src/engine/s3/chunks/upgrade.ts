@@ -1,28 +1,22 @@
 /**
  * Raises the format of the S3 rows. Every member reads the previous release's format, so a gateway raises
  * the rows to that before its first command. A newer format waits until every member runs this release.
- * A node reports its S3 format, its release and its capacity as the bytes of a reserved chunk.
  */
 
-import { concatBytes, readU64be, u64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { allOf, type Future, spawn, type Task } from "../../host/task.ts";
 import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
-import { FORMAT_PROBE_ID } from "../../wire/s3-messages.ts";
+import type { AnswerOf } from "../../wire/messages.ts";
 import {
   assuredS3Format,
   FLOOR_S3_FORMAT,
   isS3FormatAllowed,
-  S3_FORMAT,
   s3FormatOf,
 } from "../metadata/format.ts";
 import { commit, type S3Deps } from "./deps.ts";
 
-const RELEASE_AT = 1;
-const CAPACITY_AT = 2;
-export const FORMAT_REPORT_BYTES = CAPACITY_AT + 8;
 const ANSWER_MS = 2_000;
 
 export class FormatUpgrader {
@@ -34,15 +28,13 @@ export class FormatUpgrader {
     this.deps = deps;
   }
 
-  /** Encodes this node's S3 format, release format and capacity, as the reply to a read of `FORMAT_PROBE_ID`. */
-  report(capacityBytes: number): Uint8Array {
-    return concatBytes(Uint8Array.of(S3_FORMAT, RELEASE_FORMAT), u64be(capacityBytes));
+  report(capacityBytes: number): AnswerOf<"chunk.report-is"> {
+    return { kind: "chunk.report-is", release: RELEASE_FORMAT, capacityBytes };
   }
 
   /** Returns the capacity of a node's chunk store, or null if the node does not report it. */
   *capacityOf(node: NodeId): Task<number | null> {
-    const report = yield* this.reportOf(node);
-    return (report && readU64be(report, CAPACITY_AT)) || null;
+    return (yield* this.reportOf(node))?.capacityBytes || null;
   }
 
   /** Raises the rows to `format` at least. Throws NOT_READY if some member prevents that. */
@@ -79,7 +71,7 @@ export class FormatUpgrader {
     const reports = yield* allOf(nodes.map((node) => this.reportOf(node)));
     const faults = reports.flatMap((report, at) => {
       if (report === null) return `${nodes[at]} does not answer`;
-      return (report[RELEASE_AT] ?? 0) < RELEASE_FORMAT ? `${nodes[at]} runs an older one` : [];
+      return report.release < RELEASE_FORMAT ? `${nodes[at]} runs an older one` : [];
     });
     return faults.sort().join(", and ") || null;
   }
@@ -97,9 +89,9 @@ export class FormatUpgrader {
     if (error !== "") throw new EngineError("NOT_READY", "the members have just changed");
   }
 
-  private *reportOf(node: NodeId): Task<Uint8Array | null> {
-    const call = this.deps.call(node, { kind: "chunk.read", id: FORMAT_PROBE_ID, index: 0 });
+  private *reportOf(node: NodeId): Task<AnswerOf<"chunk.report-is"> | null> {
+    const call = this.deps.call(node, { kind: "chunk.report" });
     const answer = (yield* waitAtMost(this.deps, ANSWER_MS, call)) ? call.result() : null;
-    return answer?.kind === "chunk.block" ? answer.block : null;
+    return answer?.kind === "chunk.report-is" ? answer : null;
   }
 }

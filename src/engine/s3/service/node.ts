@@ -17,17 +17,15 @@
  * commits nothing and sends nothing from here.
  */
 
-import { concatBytes } from "../../base/bytes.ts";
 import { EngineError, withoutSubject } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
 import type { LogAccess } from "../../http/access.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
-import { FORMAT_PROBE_ID } from "../../wire/s3-messages.ts";
 import { ChunkIdAllocator } from "../chunks/chunk-ids.ts";
 import { AgreedClock } from "../chunks/clock.ts";
-import { DECLARED_INDEX, DeclaredAccess } from "../chunks/declared.ts";
+import { DeclaredAccess } from "../chunks/declared.ts";
 import { type ChunkRouter, readBarrier, type S3Deps } from "../chunks/deps.ts";
 import {
   ChunkCollector,
@@ -48,7 +46,6 @@ import { Rebalancer } from "../chunks/repair/rebalance.ts";
 import { newRepairReport, Repairer, type RepairReport } from "../chunks/repair/repair.ts";
 import { ChunkScrubber } from "../chunks/repair/scrubber.ts";
 import { ReplicaBackfill } from "../chunks/repair/under-replicated.ts";
-import { ROOM_INDEX, roomRecord } from "../chunks/room.ts";
 import { DiskMigrator } from "../chunks/storage/migrate.ts";
 import { ChunkStore, type ChunkWorkers } from "../chunks/storage/store.ts";
 import { ChunkMover } from "../chunks/transfer/mover.ts";
@@ -143,12 +140,9 @@ export class S3Node {
 
   /** Answers a `chunk.*` request. */
   *answer(body: WireRequest): Task<Answer> {
-    if (body.kind === "chunk.read" && body.id === FORMAT_PROBE_ID) {
-      const formats = this.upgrader.report(this.store.space().totalBytes);
-      const more = body.index === DECLARED_INDEX ? [this.declared.report()] : [];
-      if (body.index === ROOM_INDEX) more.push(roomRecord.encode(this.store.room()));
-      return { kind: "chunk.block", block: concatBytes(formats, ...more) };
-    }
+    if (body.kind === "chunk.report") return this.upgrader.report(this.store.space().totalBytes);
+    if (body.kind === "chunk.declared") return this.declared.report();
+    if (body.kind === "chunk.room") return { kind: "chunk.room-is", ...this.store.room() };
     if (body.kind === "chunk.clock") return { kind: "chunk.clock-is", ...this.clock.read() };
     if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
     return this.deps.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");

@@ -5,7 +5,8 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { allOf, type Task } from "../../host/task.ts";
-import { PADDING_BYTES, timeOwnLink, timePeerLink } from "../link-timing.ts";
+import { PADDING_BYTES } from "../../wire/volume-messages.ts";
+import { timeOwnLink, timePeerLink } from "../link-timing.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 
