@@ -211,6 +211,15 @@ test("a bucket with versions goes by one line, and a refusal uncovers no old ver
   expect(await must("s3 bucket list")).not.toContain("drill");
 });
 
+test("a bucket that lists no object says why it is not empty", async () => {
+  const [sdk, Bucket] = [sdkAt(live, 0), "hidden"];
+  await must("s3 bucket create hidden --lock");
+  await sdk.putObject({ Bucket, Key: "a", Body: "old" });
+  await expect(sdk.deleteBucket({ Bucket })).rejects.toThrow(/is not empty\.$/);
+  await sdk.deleteObject({ Bucket, Key: "a" });
+  await expect(sdk.deleteBucket({ Bucket })).rejects.toThrow("old versions or delete markers");
+});
+
 test("a trial's status tells its held log from a real problem", async () => {
   await using folder = await emptyFolder();
   const script = `cairn up --data old --nodes 1 --run 'echo one | cairn log add - --wait signed

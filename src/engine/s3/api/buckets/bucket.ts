@@ -139,9 +139,25 @@ export function* deleteBucket(call: S3Call): Task<S3Response> {
     if (!mayForceDelete(call)) throw new S3Error("AccessDenied");
     yield* deleteByForce(call);
   }
-  yield* call.commit({ kind: "delete-bucket", ...call.inBucket });
+  try {
+    yield* call.commit({ kind: "delete-bucket", ...call.inBucket });
+  } catch (error) {
+    const isNotEmpty = error instanceof S3Error && error.code === "BucketNotEmpty";
+    throw isNotEmpty && looksEmpty(call) ? new S3Error("BucketNotEmpty", ONLY_VERSIONS) : error;
+  }
   return NO_CONTENT();
 }
+
+const ONLY_VERSIONS =
+  "The bucket you tried to delete is not empty. It lists no object, but has old versions or delete markers. You must delete all versions in the bucket.";
+
+/** Whether a bucket has versions, and none that a listing of its objects shows. */
+const looksEmpty = (call: S3Call): boolean =>
+  call.read(
+    (rows) =>
+      rows.first(rowKeys.current(call.bucket.id, "")) === null &&
+      rows.first(rowKeys.olderFrom(call.bucket.id, "")) !== null,
+  );
 
 const regionOf = ({ services }: S3Call): string => services.minio?.region ?? REGION;
 
