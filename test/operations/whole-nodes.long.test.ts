@@ -99,6 +99,14 @@ test("no advice asks for a member that was removed", () => {
   expect(quorumFix(volume!)).toStartWith("c has been removed, and cannot return: add a member");
 });
 
+test("doctor names the line that heals a volume whose mirror was on a removed member", () => {
+  const { scenario, type } = session("world node; write v fua; node remove c; run 10s");
+  expect(scenario.answer(parseCalls("doctor")).join()).toContain(
+    "run `cairn volume mirror remove v c`",
+  );
+  type("volume mirror remove v c; wait healthy timeout=5s");
+});
+
 test("a frontend that has missed entries denies none of them, and is ready only once it serves them", () => {
   const { scenario, sim, type } = session(
     "world node; log add count=1; merge run; crash c; log add count=300",

@@ -383,7 +383,10 @@ function assessVolumes(
     return { state: "unknown", summary: "unknown", problems };
   }
   const unhealthy = volumes.filter(({ state }) => state !== "ok");
-  const problems = volumeProblems(volumes);
+  const problems = volumeProblems(
+    volumes,
+    quorums.flatMap(({ removed }) => removed),
+  );
   const states = [...Map.groupBy(volumes, ({ state }) => state)];
   // An idle volume may not have noticed that it lost its quorum.
   const unnoticed = quorums.filter(

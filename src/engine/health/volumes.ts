@@ -83,8 +83,10 @@ export function overdueSnapshotProblems(volumes: readonly VolumeAnswer[]): Probl
   ];
 }
 
+/** `removed` are the nodes that have a mirror, and are no longer members. */
 export function volumeProblems(
   volumes: readonly (CountedVolume & Pick<ObservedVolume, "state" | "reason" | "mirrors">)[],
+  removed: readonly string[] = [],
 ): Problem[] {
   const unhealthy = volumes.filter(({ state }) => state !== "ok");
   const problems = unhealthy.slice(0, VOLUME_PROBLEMS_MAX).map((volume) => {
@@ -96,6 +98,12 @@ export function volumeProblems(
     if (shortage !== null)
       return { ...volumeProblem(gist, `${gist}: ${shortage.text}`), fix: shortage.fix };
     const why = volume.reason ?? (mirrors.join(", ") || "a mirror does not answer");
+    const gone = volume.mirrors.find(({ node }) => removed.includes(node));
+    if (volume.reason === null && gone !== undefined)
+      return {
+        ...volumeProblem(gist, `${gist}: ${why}`),
+        fix: `${gone.node} has been removed, and its mirror is replaced once a member without one is up and has room; to make do with fewer, run \`cairn volume mirror remove ${volume.name} ${gone.node}\``,
+      };
     return volumeProblem(gist, `${gist}: ${why}`, volume.name);
   });
   const moreCount = unhealthy.length - problems.length;

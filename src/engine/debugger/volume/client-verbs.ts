@@ -46,7 +46,8 @@ const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeSim> =>
   summary,
   run({ scenario }, words) {
     const volume = scenario.volume(words.text("volume"));
-    const node = nodeAmong(scenario.cluster.nodeIds, words.text("node"));
+    // A member that was removed may still be listed for a mirror.
+    const node = nodeAmong(scenario.cluster.world.nodeIds(), words.text("node"));
     return edit(scenario, words, volume, { kind, node, keepsQuorum: false });
   },
 });
