@@ -261,6 +261,11 @@ const experiments: readonly Experiment[] = [
     run: ([seeds]) => runSeeds("node", seeds ?? "1000"),
   },
   {
+    name: "life-seeds",
+    description: "1000 simulated lives of a cluster (or: life-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("life", seeds ?? "1000"),
+  },
+  {
     name: "sync-kill",
     description: `${SYNC_KILLS} kill -9 at the steps of a synchronisation (or: sync-kill COUNT SEED)`,
     run: syncKill,

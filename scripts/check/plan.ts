@@ -23,6 +23,7 @@ export const SUBJECTS: readonly (readonly [changed: RegExp, file: string])[] = [
   [/^src\/.*\/volume\//, "test/sim/volume-seeds.ci.test.ts"],
   [/^src\/.*\/(slow\/|progress\.ts)/, "test/sim/slow-seeds.ci.test.ts"],
   [/^src\/engine\//, "test/sim/node-seeds.ci.test.ts"],
+  [/^src\/engine\/(debugger\/life|health|operations)\//, "test/sim/life-seeds.ci.test.ts"],
   [/^src\/(?!engine\/(sim|debugger)\/).*\blog\//, "test/faults/kill.drill.test.ts"],
   [/^src\/(?!engine\/(sim|debugger)\/).*\bkv\//, "test/kv/etcd/history.drill.test.ts"],
   [/^src\/(?!engine\/(sim|debugger)\/).*\bs3\//, "test/s3/faults.ci.test.ts"],

@@ -9,6 +9,7 @@ export const SAMPLES = {
   s3: { table: 50, erasure: 30, healing: 12, expiry: 25, feed: 12, audit: 12 },
   volume: { volume: 160, snapshot: 30, attach: 35, assign: 15 },
   node: { node: 24 },
+  life: { life: 8 },
   // This many seeds give each fault two runs.
   slow: { slow: 28 },
 } as const satisfies Record<string, Record<string, number>>;

@@ -76,7 +76,8 @@ const INNER_LAYERS: Readonly<Record<string, Layers>> = {
     ["rehearse", "search", "founding"],
     ["whatif", "operations"],
     ["node"],
-    ["real", "scenario", "areas.ts"],
+    ["life", "real"],
+    ["scenario", "areas.ts"],
   ],
 };
 /** The simulator and the debugger run the shipping cores without ever touching what performs effects for real. */

@@ -256,7 +256,7 @@ async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<voi
   const text = `seed ${wanted.seed}: ${invariant}\n  ${deeds.length} of ${deedCount} actions are left after ${tries} tries; it breaks at event ${at.shrunk}, before at ${at.whole}\n  ${reproduce}`;
   await ctx.answer(
     { event: "shrunk", area: area.name, ...rest, deedCount, deeds, reproduce },
-    text,
+    rest.lines ? [text, "These lines repeat it in `cairn repl`:", ...rest.lines].join("\n") : text,
   );
   ctx.exitWith(8);
 }

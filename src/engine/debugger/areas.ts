@@ -5,6 +5,7 @@
 
 import { assignArea } from "./assignment/area.ts";
 import { foundingArea } from "./founding/area.ts";
+import { lifeArea } from "./life/area.ts";
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
 import { auditArea, intakeArea, nodeArea, slowArea } from "./node/area.ts";
 import { erasureArea, expiryArea, healingArea, s3Area } from "./s3/area.ts";
@@ -33,4 +34,5 @@ export const areas: readonly Area[] = [
   slowArea,
   intakeArea,
   feedArea,
+  lifeArea,
 ];

@@ -35,7 +35,7 @@ import { memberVerbs } from "../operations/member-verbs.ts";
 import { operatorVerbs } from "../operations/verbs.ts";
 import { type PaxosSim, paxosVerbs } from "../paxos/verbs.ts";
 import { RehearsalState, rehearsalVerbs } from "../rehearse/verbs.ts";
-import { BLOCK_BYTES, dataPathNotes, s3Conditions, s3Verbs } from "../s3/area.ts";
+import { dataPathNotes, readS3Settings, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { logSubject } from "../subjects/log-subject.ts";
 import { s3Subject } from "../subjects/s3-subject.ts";
 import { syncSubject } from "../subjects/store-subjects.ts";
@@ -77,8 +77,8 @@ const LEFT_OUT = ["member", "folder", "register", "log init"];
 const REPLACED = ["ANSWERED", "log scrub", "lose-disk"];
 
 function makeWorld(words: VerbArgs): NodeSim {
-  const { min, max } = NODE_COUNTS;
-  const nodeCount = words.count("nodes", min);
+  const { min, max } = { ...NODE_COUNTS, min: 1 };
+  const nodeCount = words.count("nodes", NODE_COUNTS.min);
   const seed = words.count("seed", 1);
   if (nodeCount < min || nodeCount > max)
     throw words.refuse(`nodes is ${nodeCount}, expected ${min} to ${max}`);
@@ -86,6 +86,7 @@ function makeWorld(words: VerbArgs): NodeSim {
   const zones = readZonesArg(words, nodeCount);
   const volume = readVolumeArgs(words, "v", "64M", "applied");
   const primary = words.key("primary") ?? "a";
+  const settings = readS3Settings(words);
   const sync = profileNamed("default", 2_000, "full");
   const paxos = new ScriptedPaxos({
     ...WHOLE_NODE_WIRE,
@@ -99,8 +100,9 @@ function makeWorld(words: VerbArgs): NodeSim {
   const shape = logShapeOf(words, nodeIds, primary);
   words.done();
   world.trace.recording = false;
-  const s3 = new S3Sim({ paxos, settings: { blockBytes: BLOCK_BYTES } });
-  const volumes = new ScriptedVolumes({ paxos, limits: SCENARIO_LIMITS });
+  const s3 = new S3Sim({ paxos, settings });
+  const limits = { ...SCENARIO_LIMITS, replaceMs: s3.cluster.settings.goneAfterMs };
+  const volumes = new ScriptedVolumes({ paxos, limits });
   s3.cluster.begin();
   placeInZones(world, nodeIds, zones);
   volumes.create(volume);
@@ -217,7 +219,7 @@ export const nodeSpec: AreaSpec<NodeSim> = {
   summary: "whole nodes: the store, the log, a volume and S3 together",
   example: "world node nodes=3 keep=10",
   usages: [
-    `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_USAGE} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] [failover=off|auto] ${VOLUME_USAGE}`,
+    `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_USAGE} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] [failover=off|auto] [gone-after=600000] [inline=0] ${VOLUME_USAGE}`,
   ],
   makeWorld,
   verbs: [

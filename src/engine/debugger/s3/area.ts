@@ -7,6 +7,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
+import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
 import { codingIn } from "../../s3/metadata/chunk-table.ts";
 import { nodesOf } from "../../s3/metadata/layout.ts";
 import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX, prefixes } from "../../s3/metadata/schema.ts";
@@ -33,6 +34,12 @@ export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_024 * 1_024;
 const LOAD_COUNT_MAX = 1_000;
 
+export const readS3Settings = (words: VerbArgs): S3ClusterOptions["settings"] => ({
+  blockBytes: BLOCK_BYTES,
+  inlineBytes: words.size("inline", 0, INLINE_BYTES_MAX),
+  goneAfterMs: words.ms("gone-after", DEFAULT_SETTINGS.goneAfterMs),
+});
+
 function makeWorld(words: VerbArgs, coding?: S3ClusterOptions["coding"]): S3Sim {
   const nodeCount = words.count("nodes", 3, MEMBERS_COUNT_MAX);
   if (nodeCount === 0) throw words.refuse(`nodes is 0, expected 1 to ${MEMBERS_COUNT_MAX}`);
@@ -41,10 +48,8 @@ function makeWorld(words: VerbArgs, coding?: S3ClusterOptions["coding"]): S3Sim 
     nodeCount,
     coding,
     settings: {
-      blockBytes: BLOCK_BYTES,
-      inlineBytes: words.size("inline", 0, INLINE_BYTES_MAX),
+      ...readS3Settings(words),
       gateway: words.oneOf("gateway", ["all", "slaves-only"], "all"),
-      goneAfterMs: words.ms("gone-after", DEFAULT_SETTINGS.goneAfterMs),
     },
   });
   sim.cluster.begin();
@@ -416,15 +421,19 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "space",
-    usages: ["NODE full|free"],
+    usages: ["NODE full|free", "NODE room=64K"],
     example: "space c full",
-    summary: "leave a node's disk without room for chunks, while metadata still fits",
+    summary: "leave a node's disk with little or no room for chunks, while metadata still fits",
     run({ cluster }, words) {
       const node = nodeAmong(cluster.ids, words.text("node"));
-      const isFull = words.either("full", "free");
+      const roomBytes = words.has("room") ? words.size("room", 0, OBJECT_BYTES_MAX) : null;
+      const isFull = roomBytes === null && words.either("full", "free");
       words.done();
       cluster.setFull(node, isFull);
-      return [`${node}: ${isFull ? "no room" : "room"} for chunks`];
+      if (roomBytes === null) return [`${node}: ${isFull ? "no room" : "room"} for chunks`];
+      for (const files of cluster.world.allFilesOf(node, "chunks"))
+        files.leaveFree(diskReserveOf(files.space()) + roomBytes);
+      return [`${node}: room for ${roomBytes} bytes of chunks`];
     },
   },
   ...erasureVerbs,

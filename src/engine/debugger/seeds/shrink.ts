@@ -21,6 +21,7 @@ export type ShrinkResult = {
   /** The event at which the invariant broke, in the full and in the shrunk run. */
   readonly at: { readonly whole: number; readonly shrunk: number };
   readonly tries: number;
+  readonly lines?: SeedReport["lines"];
 };
 
 type Wanted = SeedBounds & { readonly seed: number };
@@ -32,12 +33,13 @@ export async function shrinkSeed(
   between: (left: number, tries: number) => Promise<void>,
 ): Promise<ShrinkResult | null> {
   const tape = new ActionRecording();
-  const whole = runOn(area, wanted, tape).violation;
+  const { violation: whole, lines } = runOn(area, wanted, tape);
   if (whole === null) return null;
   const name = firstWord(whole.invariant);
   let best = {
     actions: Array.from({ length: tape.actionCount }, (_, number) => number),
     violation: whole,
+    lines,
   };
   let tries = 0;
   for (let parts = 2; best.actions.length > 0 && tries < TRIES_MAX;) {
@@ -50,11 +52,11 @@ export async function shrinkSeed(
       from -= size
     ) {
       const actions = best.actions.filter((_, at) => at < from || at >= from + size);
-      const { violation } = runOn(area, wanted, tape.rewind(actions));
+      const { violation, lines } = runOn(area, wanted, tape.rewind(actions));
       tries++;
       await between(best.actions.length, tries);
       if (violation !== null && firstWord(violation.invariant) === name)
-        smaller = { actions, violation };
+        smaller = { actions, violation, lines };
     }
     if (smaller !== null) {
       best = smaller;
@@ -70,6 +72,7 @@ export async function shrinkSeed(
     actions,
     at: { whole: whole.at, shrunk: violation.at },
     tries,
+    lines: best.lines,
   };
 }
 

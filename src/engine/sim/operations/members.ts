@@ -61,7 +61,10 @@ export class SimMembership {
       const { startedFrom, startRefusal } = world.setupOf(id);
       const refusal = `exits with ${startRefusal}, as the real node would`;
       if (startRefusal) return { kind: "start-refused", text: refusal };
-      if (!this.emptied.has(id) || startedFrom !== "peers") return null;
+      if (!this.emptied.has(id)) return null;
+      if (startedFrom === "directory")
+        return { kind: "start-refused", text: "exits, since its directory is empty" };
+      if (startedFrom !== "peers") return null;
       operations.operator.start(`${id} joins`, this.rejoin(operations, id));
       const text = "starts on an empty directory, and asks the members to admit it";
       return { kind: "rejoin", text };

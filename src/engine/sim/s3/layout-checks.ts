@@ -42,7 +42,9 @@ export function checkLayout(
   const name = chunkName(chunk.id);
   const survived = lossesSurvived(chunk);
   const isInOneZone = chunk.holders.length === 0 && vitalZones(places, chunk).length > 0;
-  if (survived < Math.min(1, nodeCount - 1) || isInOneZone)
+  // The chunks of a single node have one copy until it has grown and copied them.
+  const survivedBefore = before === undefined ? 1 : lossesSurvived(before);
+  if (survived < Math.min(1, nodeCount - 1, survivedBefore) || isInOneZone)
     return `S-copies ${name} is committed on ${nodesOf(chunk)} alone`;
   for (const code of chunk.shards.length === 0 ? [] : CODES) {
     const shards = shardsIn(chunk, code);

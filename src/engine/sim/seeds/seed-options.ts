@@ -11,6 +11,8 @@ export type SeedReport = {
   readonly traceHash: string;
   readonly violation: Violation | null;
   readonly marks: ReadonlyMap<string, number>;
+  /** The lines that repeat the run in the REPL, if it consists of lines. */
+  readonly lines?: readonly string[];
 };
 
 /** The parameters of a seed that the user may fix. The rest are random. */

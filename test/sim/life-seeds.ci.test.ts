@@ -1,0 +1,6 @@
+import { onlyComputes } from "../only-computes.ts";
+import { testSeedsOf } from "./seed-sample.ts";
+
+onlyComputes();
+
+testSeedsOf("life");
