@@ -36,7 +36,12 @@ export type Step = {
   run(life: Life, dice: Dice): Promise<void>;
 };
 
-export type Backup = { readonly number: number; readonly notes: Notes; readonly seen: Seen };
+export type Backup = {
+  readonly number: number;
+  readonly notes: Notes;
+  readonly seen: Seen;
+  readonly hasWest: boolean;
+};
 
 export class Life {
   readonly shell: Shell;

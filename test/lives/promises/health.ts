@@ -15,7 +15,10 @@ export type Status = {
     readonly margin: number;
   }[];
   readonly log: { readonly primary: string };
-  readonly s3: { readonly lossesSurvived: number | null } | null;
+  readonly s3: {
+    readonly lossesSurvived: number | null;
+    readonly coding: { readonly isReviewing: boolean };
+  } | null;
   readonly zones?: readonly { readonly nodes: readonly string[]; readonly survives: boolean }[];
 };
 

@@ -5,6 +5,7 @@ import type { Backup, Life, Step } from "../life.ts";
 import { bucketOf, noteObject, objectsBelow } from "../notes.ts";
 import { checkHealing } from "../promises/health.ts";
 import { noteBucket } from "./buckets.ts";
+import { COPIES, startCopies } from "./second-site.ts";
 import { noteSettingsAnew } from "./settings.ts";
 
 const REPOSITORY = "backups";
@@ -19,8 +20,13 @@ function reopenAsSaved({ access, backups }: Life, prefix: string): void {
 }
 
 async function restoreCluster(life: Life, dice: Dice): Promise<void> {
-  const { east, access } = life;
-  const backup = pickBackup(life, dice);
+  const { east, west, access } = life;
+  const backup = dice.pick(
+    "backup",
+    life.backups.filter(({ hasWest }) => hasWest === (west !== null)),
+    ({ number }) => String(number),
+  );
+  if (west) await life.shell.run(`crash ${COPIES}`);
   const staysSingle = east.machines.length === 1 && dice.chance("stays single", 0.6);
   const count = staysSingle ? 1 : dice.pick("nodes", [Math.max(3, east.machines.length), 3]);
   await east.stop("crash", ...east.up);
@@ -40,13 +46,20 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
   }
   const later = life.notes;
   life.notes = structuredClone(backup.notes);
-  for (const place of later.objects.keys())
-    if (!life.notes.objects.has(place)) life.notes.objects.set(place, [null]);
+  for (const [place, candidates] of later.objects) {
+    const saved = life.notes.objects.get(place) ?? [null];
+    // The second site sends what is newer than the backup, and deleted objects may reappear.
+    const sent = candidates.flatMap((each) =>
+      each ? [{ ...each, isStandard: false }] : [null, ...saved],
+    );
+    life.notes.objects.set(place, west && bucketOf(place) === "docs" ? sent : saved);
+  }
   for (const name of life.notes.images.keys())
     if (name.includes(":")) life.notes.images.delete(name);
   access.seen = new Map(life.backups.at(-1)?.seen);
   noteSettingsAnew(life);
   await east.start(...east.machines);
+  if (west) await startCopies(life, west);
   await checkHealing(life);
 }
 
@@ -63,17 +76,19 @@ export const backupSteps: readonly Step[] = [
       );
       if (status !== 0) return;
       const { backup: number } = JSON.parse(stdout) as { backup: number };
-      backups.push({ number, notes: structuredClone(notes), seen: new Map(access.seen) });
+      backups.push({
+        number,
+        notes: structuredClone(notes),
+        seen: new Map(access.seen),
+        hasWest: life.west !== null,
+      });
     },
   },
   {
     name: "restore the cluster",
     commands: ["backup restore"],
     weight: 2,
-    run(life, dice) {
-      needs(life.west === null);
-      return restoreCluster(life, dice);
-    },
+    run: restoreCluster,
   },
   {
     name: "restore a bucket",

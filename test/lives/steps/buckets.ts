@@ -4,6 +4,7 @@ import { ANYONE } from "../access-table.ts";
 import { type Dice, needs } from "../dice.ts";
 import type { Life, Step } from "../life.ts";
 import { type Bucket, bucketOf, newBucket } from "../notes.ts";
+import { statusOf } from "../promises/health.ts";
 import { isRefused } from "../shell.ts";
 import { pickBucket, pickFolder } from "./objects.ts";
 
@@ -85,6 +86,8 @@ export const bucketSteps: readonly Step[] = [
         `s3 bucket class ${name} ${bucket.isReduced ? "standard" : "reduced"} --yes`,
       );
       if (isRefused(ran)) return;
+      // The existing objects get the class in the background.
+      await statusOf(life.east, ({ s3 }) => !s3?.coding.isReviewing);
       const isStandard = bucket.isReduced && ran.status === 0;
       bucket.isReduced = !isStandard;
       for (const [place, candidates] of life.notes.objects)

@@ -161,6 +161,22 @@ export const memberSteps: readonly Step[] = [
     },
   },
   {
+    name: "copy or rewrite a node's store",
+    commands: ["debug sync force", "debug store compact", "node backup"],
+    weight: 0.7,
+    async run(life, dice) {
+      needs(life.east.isWhole);
+      const { name, dir } = pickMachine(dice, life.east.machines);
+      const lines = [
+        `debug sync force ${name}`,
+        `debug store compact ${dir}`,
+        `node backup ${dir} --to ${dice.name("copy-")}`,
+      ];
+      await life.cairn(`${dice.pick("line", lines, (line) => line.slice(0, 8))} --yes`);
+      await checkHealing(life);
+    },
+  },
+  {
     name: "finalize an upgrade",
     commands: ["node finalize"],
     weight: 0.5,

@@ -25,7 +25,7 @@ export const NOT_STEPS: Readonly<Record<string, readonly string[]>> = {
   "It only writes systemd units around `backup create` and `backup prune`, which are steps.": [
     "backup schedule",
   ],
-  "It is another spelling of the copier that `s3 cp` and `s3 sync` run.": list(
+  "It runs the copier of `s3 cp` and `s3 sync`, which are steps.": list(
     "s3 put, s3 pipe, s3 mirror",
   ),
   "A node's merge loop runs it. By hand it needs a node that was started without that loop.": list(`
@@ -43,10 +43,7 @@ export const NOT_STEPS: Readonly<Record<string, readonly string[]>> = {
   "Gap: a life's clients hold no volume and no lock from one step to the next.": list(`
     volume attach, volume detach, volume assign, lock`),
   "Gap: a life has no webhook, and never gives a watched copy up.": list("s3 skip, s3 unwatch"),
-  "Gap: a life restores only from a repository, and so needs neither a node's copy nor a published log.":
-    list(`
-    node backup, log publish`),
+  "Gap: a life restores no log from a published copy.": ["log publish"],
   "Gap: a life starts each node itself, on a disk that it can fill or replace.": ["up"],
-  "Gap: no step uses these tools for one node's store.": list(`
-    debug sync force, debug sync offline, debug store compact`),
+  "Gap: no step copies a store while its node is stopped.": ["debug sync offline"],
 };

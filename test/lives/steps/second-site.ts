@@ -9,11 +9,11 @@ import { patiently } from "../requests.ts";
 import { Site } from "../site.ts";
 import { makeContent, pickKey, putObject } from "./objects.ts";
 
-const COPIES = "to-west to-east";
+export const COPIES = "to-west to-east";
 
 const atWest = (west: Site): string => `CAIRN_CLUSTER=${west.url("admin")}`;
 
-async function startCopies({ east }: Life, west: Site): Promise<void> {
+export async function startCopies({ east }: Life, west: Site): Promise<void> {
   const directions = [
     [east, west],
     [west, east],
@@ -40,6 +40,18 @@ async function putAtWest(life: Life, dice: Dice, west: Site, place: string): Pro
   return content;
 }
 
+async function foundWest(life: Life): Promise<void> {
+  const west = new Site(life.shell, "west", "single");
+  const isPublic = life.notes.buckets.get("docs")?.isPublicRead;
+  await west.start(await west.addMachine());
+  await west.must(
+    `${atWest(west)} cairn s3 bucket create docs${isPublic ? " --public-read" : ""} --timeout 40s`,
+  );
+  if (isPublic) life.access.grant({ holder: ANYONE, prefix: "west:docs/", rights: "rl" }, true);
+  life.west = west;
+  await startCopies(life, west);
+}
+
 export const siteSteps: readonly Step[] = [
   {
     name: "set up a second site",
@@ -47,17 +59,19 @@ export const siteSteps: readonly Step[] = [
     commands: ["s3 sync"],
     weight: 3,
     async run(life) {
-      const bucket = life.notes.buckets.get("docs");
-      needs(life.west === null && bucket && life.east.isWhole);
-      const west = new Site(life.shell, "west", "single");
-      await west.start(await west.addMachine());
-      await west.must(
-        `${atWest(west)} cairn s3 bucket create docs${bucket.isPublicRead ? " --public-read" : ""} --timeout 40s`,
-      );
-      if (bucket.isPublicRead)
-        life.access.grant({ holder: ANYONE, prefix: "west:docs/", rights: "rl" }, true);
-      life.west = west;
-      await startCopies(life, west);
+      needs(life.west === null && life.notes.buckets.has("docs") && life.east.isWhole);
+      await foundWest(life);
+    },
+  },
+  {
+    name: "lose and rebuild the second site",
+    commands: [],
+    weight: 0.5,
+    async run(life) {
+      needs(life.west && life.east.isWhole);
+      await life.shell.run(`crash ${COPIES}`);
+      await life.west.stop("crash", ...life.west.up);
+      await foundWest(life);
     },
   },
   {

@@ -36,7 +36,7 @@ export const TOPICS: Readonly<Record<string, Topic>> = {
   restarts: { side: "operation", steps: [...restartSteps, ...settingSteps] },
   members: { side: "operation", steps: memberSteps },
   accidents: { side: "operation", steps: accidentSteps },
-  backups: { side: "operation", steps: backupSteps },
+  backups: { side: "operation", steps: backupSteps, first: ["back up"] },
   imports: { side: "operation", steps: importSteps, first: ["import the old store"] },
   sites: { side: "operation", steps: siteSteps, first: ["set up a second site"] },
 };
