@@ -29,9 +29,12 @@ const say = (line: string): void => void process.stdout.write(`${line}\n`);
 
 /** Writes the script, the nodes' output and the record, and returns the script's path. */
 function save({ out }: Options, { name, failed }: Saved): string {
-  mkdirSync(out, { recursive: true });
-  writeFileSync(join(out, `${name}.sh`), scriptOf(failed));
-  writeFileSync(join(out, `${name}.log`), failed.record.logs);
+  const { record, failure } = failed;
+  writeFileSync(
+    join(out, `${name}.sh`),
+    scriptOf(signatureOf(failure), record.script.slice(0, failure.lineCount)),
+  );
+  writeFileSync(join(out, `${name}.log`), record.logs);
   writeFileSync(join(out, `${name}.json`), JSON.stringify(failed));
   return join(out, `${name}.sh`);
 }
@@ -67,10 +70,14 @@ async function liveAll(
     const plan = planOf(seed);
     const { founding } = plan;
     const record = await runLife(plan, options);
+    writeFileSync(
+      join(options.out, `${seed}.sh`),
+      scriptOf(`The life of seed ${seed}`, record.script),
+    );
     cpuSeconds += record.cpuSeconds;
     stepCount += record.steps.length;
     say(
-      `seed ${seed}: ${founding.style} of ${founding.nodeCount}, ${record.steps.length} steps, ${record.cpuSeconds} s of CPU time`,
+      `seed ${seed}: ${founding.style} of ${founding.nodeCount}${founding.hasTls ? " with TLS" : ""}, ${record.steps.length} steps, ${record.cpuSeconds} s of CPU time`,
     );
     for (const [at, failure] of record.failures.entries()) {
       const saved = { name: `${seed}-${at + 1}`, failed: { founding, record, failure } };
@@ -90,6 +97,7 @@ async function liveAll(
 async function run(args: readonly string[]): Promise<{ isOk: boolean; says: string[] }> {
   if (!canLive()) return { isOk: false, says: [`lives need namespaces, and ${TOOLS.join(", ")}`] };
   const { values: options, positionals: files } = parse(args);
+  mkdirSync(options.out, { recursive: true });
   const found: Saved[] = files.map((file) => ({
     name: basename(file, ".json"),
     failed: JSON.parse(readFileSync(file, "utf8")) as Failed,

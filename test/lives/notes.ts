@@ -30,7 +30,7 @@ export type Image = readonly number[];
 
 export type Notes = {
   readonly buckets: Map<string, Bucket>;
-  /** By `BUCKET/KEY`. Null stands for a missing object. */
+  /** By `BUCKET/KEY`. Null stands for a missing object. After a broken promise the list is empty, and anything may be there. */
   readonly objects: Map<string, readonly (StoredObject | null)[]>;
   readonly keys: Map<string, readonly (string | null)[]>;
   /** Volumes, and snapshots as `VOLUME:SNAPSHOT`. */
@@ -83,5 +83,6 @@ export function noteObject(
   const bucket = notes.buckets.get(bucketOf(place));
   if (bucket?.isVersioned && before.length === 1 && before[0])
     bucket.olderVersions.add(`${place.slice(place.indexOf("/") + 1)} ${before[0].content}`);
-  notes.objects.set(place, isCertain ? [object] : [...before, object]);
+  if (isCertain || before.length > 0)
+    notes.objects.set(place, isCertain ? [object] : [...before, object]);
 }

@@ -30,7 +30,7 @@ export function planOf(seed: number): Plan {
     ...some("operation", dice.pick("operation", [2, 3])),
   ];
   const topics = [OBJECTS, ...names.flatMap((name) => TOPICS[name] ?? [])];
-  const founding = foundingOf(dice, names.includes("accidents"), names.includes("restarts"));
+  const founding = foundingOf(dice, names);
   const first = topics.flatMap((topic) => topic.first ?? []);
   const drawn = Array.from({ length: DRAWN_COUNT }, (_, at) => drawStep(dice, topics, at));
   const steps = [...first, ...(founding.isUpgraded ? [upgrade.name] : []), ...drawn].map(
@@ -42,18 +42,24 @@ export function planOf(seed: number): Plan {
   return { founding, steps, stepCount: STEP_COUNT };
 }
 
-function foundingOf(dice: Dice, hasAccidents: boolean, hasRestarts: boolean): Founding {
-  const isCluster = dice.chance("cluster", hasAccidents ? 0.9 : 0.2);
+function foundingOf(dice: Dice, topics: readonly string[]): Founding {
+  const isCluster = dice.chance("cluster", topics.includes("accidents") ? 0.9 : 0.2);
   const nodeCount = isCluster
     ? ([3, 3, 3, 4, 4, 5, 5, 5, 6, 7][Math.floor(dice.fraction("nodes") * 10)] ?? 3)
     : 1;
-  const manyStyle = dice.chance("prepared", 0.2) ? "prepared" : "peers";
+  const manyStyle = dice.chance("prepared", 0.2)
+    ? dice.pick("prepared by", ["prepared", "up"] as const)
+    : "peers";
+  // Gap: the clients of volumes and the copies of a second site speak no TLS here.
+  const mayHaveTls =
+    isCluster && manyStyle === "peers" && !topics.includes("volumes") && !topics.includes("sites");
   return {
     seed: dice.seed,
     style: isCluster ? manyStyle : dice.pick("style", ["server", "single"] as const),
     nodeCount,
     hasZones: isCluster && dice.chance("zones", 0.35),
-    declares: dice.chance("declares", hasRestarts ? 0.7 : 0.2),
+    hasTls: mayHaveTls && dice.chance("tls", 0.5),
+    declares: dice.chance("declares", topics.includes("restarts") ? 0.7 : 0.2),
     isUpgraded: dice.chance("upgraded", 0.15),
   };
 }

@@ -36,6 +36,6 @@ eventually() {
 }
 # Prints the status and the start of the answer to an S3 request.
 request() { # KEY:SECRET|'' URL OPTION…
-  curl -sS -i ${1:+--aws-sigv4 aws:amz:us-east-1:s3 -u "$1" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'} "${@:2}" | head -c 900
+  curl -ksS -i ${1:+--aws-sigv4 aws:amz:us-east-1:s3 -u "$1" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'} "${@:2}" | head -c 900
 }
-root_key() { curl -sS -H "Authorization: Bearer $CAIRN_TOKEN" "${CAIRN_CLUSTER%%,*}/s3/access" | jq -r '.accessKey + ":" + .secretKey'; }
+root_key() { curl -ksS -H "Authorization: Bearer $CAIRN_TOKEN" "${CAIRN_CLUSTER%%,*}/s3/access" | jq -r '.accessKey + ":" + .secretKey'; }

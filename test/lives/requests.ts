@@ -2,6 +2,8 @@
 import aws4 from "aws4";
 
 const TIMEOUT_MS = 20_000;
+/** Only the life's own nodes are in its network. Its commands do check their certificates. */
+const ANY_CERTIFICATE = { rejectUnauthorized: false };
 /** Whatever comes at all comes by then, also on a busy machine. */
 export const PATIENCE_MS = 90_000;
 
@@ -16,7 +18,11 @@ export type Answer = { readonly status: number; readonly headers: Headers; reado
 
 export async function send(url: string, request: Request = {}): Promise<Answer> {
   try {
-    const response = await fetch(url, { ...request, signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const response = await fetch(url, {
+      ...request,
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+      tls: ANY_CERTIFICATE,
+    });
     const { status, headers } = response;
     return { status, headers, body: Buffer.from(await response.arrayBuffer()) };
   } catch (error) {

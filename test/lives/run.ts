@@ -70,14 +70,14 @@ export type Failed = {
   readonly failure: Failure;
 };
 
-/** A script that repeats the life up to its failure, and ends with the request that shows it. */
-export const scriptOf = ({ record, failure }: Failed): string =>
+/** A script that runs these lines of a life in namespaces of its own. */
+export const scriptOf = (title: string, lines: readonly string[]): string =>
   [
     "#!/bin/bash",
-    `# ${signatureOf(failure)}. Run it as: CAIRN=/PATH/OF/cairn bash FILE`,
+    `# ${title}. Run it as: CAIRN=/PATH/OF/cairn bash FILE`,
     `[ $$ = 1 ] || exec ${UNSHARE} bash "$(realpath "$0")"`,
     'cd "$(mktemp -d)"',
     readFileSync(PRELUDE, "utf8"),
-    ...record.script.slice(0, failure.lineCount),
+    ...lines,
     "",
   ].join("\n");

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import type { Failure } from "./life.ts";
 import { type Plan, planOf } from "./plan.ts";
-import { type LifeRecord, scriptOf } from "./run.ts";
+import type { LifeRecord } from "./run.ts";
 import { shrink } from "./shrink.ts";
 
 const plan = {
@@ -33,7 +33,7 @@ async function pretend({ steps }: Plan): Promise<LifeRecord> {
   };
 }
 
-async function shrunk(triesMax: number): Promise<{ script: string; tries: number }> {
+async function shrunk(triesMax: number): Promise<{ script: string[]; tries: number }> {
   const record = await pretend(plan);
   let tries = 0;
   const failed = await shrink(
@@ -44,11 +44,11 @@ async function shrunk(triesMax: number): Promise<{ script: string; tries: number
       return pretend(each);
     },
   );
-  return { script: scriptOf(failed), tries };
+  return { script: failed.record.script.slice(0, failed.failure.lineCount), tries };
 }
 
-test("a failing life shrinks to the steps that its failure needs, and its script ends with those", async () => {
-  expect((await shrunk(100)).script).toEndWith("}\n\nstep 3\nstep 17\nstep 25\n");
+test("a failing life shrinks to the steps that its failure needs", async () => {
+  expect((await shrunk(100)).script).toEqual(["step 3", "step 17", "step 25"]);
 });
 
 test("shrinking lives no more often than it is allowed to", async () => {

@@ -41,7 +41,7 @@ export async function shrink(
   const prepares = new Set(STEPS.filter((step) => step.prepares).map(({ name }) => name));
   const isRelated = ({ name, text }: TakenStep): boolean =>
     name === failed.failure.step || prepares.has(name) || names.some((word) => text.includes(word));
-  const alone = { style: "single", nodeCount: 1, hasZones: false } as const;
+  const alone = { style: "single", nodeCount: 1, hasZones: false, hasTls: false } as const;
   const smaller = failed.founding.nodeCount > 1 ? alone : {};
   if (!(await attempt(isRelated, smaller))) await attempt(isRelated);
   await attempt(() => true, smaller);

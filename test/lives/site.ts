@@ -1,4 +1,5 @@
 /** The machines of one cluster: their addresses, their disks, and the lines that start their nodes. */
+import { readFileSync } from "node:fs";
 import { shellQuote } from "../../src/engine/base/text.ts";
 import { type Key, patiently, send, sendWithToken } from "./requests.ts";
 import { errorLineOf, type Shell } from "./shell.ts";
@@ -8,8 +9,11 @@ export const ADMIN_TOKEN = "the-secret-of-this-life-0123456789";
 const NAMES = "abcdefghijklmnopqrstuvwxyz";
 const PORTS = { admin: 7102, log: 7103, nbd: 7104, s3: 7105 } as const;
 
-/** How the nodes are started. A `prepared` directory comes from `node init`, `node add` or `node replace`. */
-export type Style = "server" | "single" | "peers" | "prepared";
+/**
+ * How the nodes are started. A `prepared` directory comes from `node init`, `node add` or `node replace`.
+ * So does one of `up`, except that `cairn up` has founded the cluster, and all nodes have one address.
+ */
+export type Style = "server" | "single" | "peers" | "prepared" | "up";
 
 export type Machine = {
   readonly name: string;
@@ -38,6 +42,7 @@ export class Stuck extends Error {}
 export class Site {
   readonly name: string;
   style: Style;
+  hasTls = false;
   machines: Machine[] = [];
   readonly declared: Declared = { key: null, buckets: new Map(), users: new Map() };
   root: Key = { accessKey: "", secretKey: "" };
@@ -71,7 +76,10 @@ export class Site {
 
   /** The address of a port, at each running node in turn. */
   url(port: keyof typeof PORTS, machine = this.up[this.turn++ % this.up.length]): string {
-    return `${port === "nbd" ? "nbd" : "http"}://${machine?.host}:${PORTS[port]}`;
+    const scheme = port === "nbd" ? "nbd" : this.hasTls ? "https" : "http";
+    if (this.style !== "up") return `${scheme}://${machine?.host}:${PORTS[port]}`;
+    const config = Bun.TOML.parse(readFileSync(`${machine?.dir}/config.toml`, "utf8"));
+    return `${scheme}://${(config as { listen: Record<string, string> }).listen[port]}`;
   }
 
   async addMachine(zone: string | null = null): Promise<Machine> {
@@ -132,7 +140,7 @@ export class Site {
       throw new Stuck(`${machine.id} does not serve: ${errorLineOf(log)}`);
     }
     const urls = this.up.map((machine) => `${this.url("admin", machine)}/health`);
-    this.shell.note(`for url in ${urls.join(" ")}; do eventually curl -f $url; done`);
+    this.shell.note(`for url in ${urls.join(" ")}; do eventually curl -kf $url; done`);
     await this.fetchRoot();
   }
 
@@ -175,18 +183,20 @@ export class Site {
 
   private startLine(machine: Machine): string {
     const { name, host, id, dir, zone, hasDataDisk } = machine;
-    const variables = `"\${${this.name}[@]}" CAIRN_NBD_PORT=${host}:${PORTS.nbd}`;
+    const variables = `"\${${this.name}[@]}"`;
+    const nbd = `${host}:${PORTS.nbd}`;
     if (this.style === "server") {
-      const usual = `CAIRN_LISTEN=${host} CAIRN_SECRET_FILE=secret MINIO_BROWSER=off`;
+      const usual = `CAIRN_LISTEN=${host} CAIRN_NBD_PORT=${nbd} CAIRN_SECRET_FILE=secret MINIO_BROWSER=off`;
       return `env ${variables} ${usual} cairn server ${id} --address ${host}:${PORTS.s3}`;
     }
     const founding = {
-      single: "--single",
-      peers: `--name ${name} --peers ${this.peers} --tls off`,
-      prepared: "",
+      single: `--single --listen ${host} --nbd-port ${nbd}`,
+      peers: `--name ${name} --peers ${this.peers} --listen ${host} --nbd-port ${nbd}${this.hasTls ? "" : " --tls off"}`,
+      prepared: `--listen ${host} --nbd-port ${nbd}`,
+      up: "",
     }[this.style];
     const words = [
-      `env ${variables} cairn node run --dir ${dir} ${founding} --listen ${host} --secret-file secret --config short.toml`,
+      `env ${variables} cairn node run --dir ${dir} ${founding} --secret-file secret --config short.toml`,
       ...(zone === null ? [] : ["--zone", zone]),
       ...(hasDataDisk ? [`--data-dirs "$PWD/${id}.data"`] : []),
     ];

@@ -20,9 +20,9 @@ test("both lists name only commands that exist, and none is in both or has two r
 
 test("a seed fixes its plan, and a few dozen seeds draw every step and founding", () => {
   expect(planOf(7)).toEqual(planOf(7));
-  const plans = Array.from({ length: 40 }, (_, seed) => planOf(seed));
+  const plans = Array.from({ length: 60 }, (_, seed) => planOf(seed));
   const drawn = new Set(plans.flatMap(({ steps }) => steps.map(({ name }) => name)));
   expect([...drawn].sort()).toEqual(STEPS.map(({ name }) => name).sort());
   const styles = new Set(plans.map(({ founding }) => founding.style));
-  expect([...styles].sort()).toEqual(["peers", "prepared", "server", "single"]);
+  expect([...styles].sort()).toEqual(["peers", "prepared", "server", "single", "up"]);
 });

@@ -63,8 +63,8 @@ async function checkObject(
   isCopied: boolean,
 ): Promise<Wrong | null> {
   const { objects } = life.notes;
-  const candidates = objects.get(place);
-  if (candidates === undefined) return null;
+  const candidates = objects.get(place) ?? [];
+  if (candidates.length === 0) return null;
   const url = `${site.url("s3")}/${place}`;
   const answer = await sendS3(site.root, url);
   const differences = candidates.map((candidate) => differenceOf(candidate, answer));
@@ -80,7 +80,7 @@ async function checkObject(
     line: `request "$(root_key)" ${url}`,
     names: [place, "s3 bucket", ...candidates.flatMap((each) => each?.content ?? [])],
     mayPass: isCopied || isUnavailable(answer),
-    forget: () => objects.delete(place),
+    forget: () => objects.set(place, []),
   };
 }
 

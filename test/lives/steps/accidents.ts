@@ -35,13 +35,10 @@ async function replace(life: Life, machine: Machine): Promise<void> {
   const { east } = life;
   const { name, id } = machine;
   await east.replaceDisks(machine);
-  if (east.style === "prepared") {
-    const isMember = (await statusOf(east)).nodes.some((node) => node.id === name);
-    const verb = isMember ? "replace" : `add --host ${machine.host}`;
+  if (east.style !== "peers")
     await east.must(
-      `cairn node ${verb} ${name} --dir ${id} --cluster ${east.up[0]?.dir} --timeout 40s --yes`,
+      `cairn node replace ${name} --dir ${id} --cluster ${east.up[0]?.dir} --timeout 40s --yes`,
     );
-  }
   await east.start(machine);
 }
 

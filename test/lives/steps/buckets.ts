@@ -3,7 +3,7 @@ import { shellQuote } from "../../../src/engine/base/text.ts";
 import { ANYONE } from "../access-table.ts";
 import { type Dice, needs } from "../dice.ts";
 import type { Life, Step } from "../life.ts";
-import { type Bucket, bucketOf, newBucket } from "../notes.ts";
+import { type Bucket, bucketOf, newBucket, noteObject } from "../notes.ts";
 import { statusOf } from "../promises/health.ts";
 import { isRefused } from "../shell.ts";
 import { pickBucket, pickFolder } from "./objects.ts";
@@ -57,10 +57,9 @@ export const bucketSteps: readonly Step[] = [
       const isDone = await life.succeeds(
         `s3 bucket delete ${name} ${isVersioned ? "--versions" : "--force"} --yes`,
       );
+      for (const place of notes.objects.keys())
+        if (bucketOf(place) === name) noteObject(notes, place, null, isDone);
       notes.buckets.get(name)?.olderVersions.clear();
-      for (const [place, candidates] of notes.objects)
-        if (bucketOf(place) === name)
-          notes.objects.set(place, isDone ? [null] : [...candidates, null]);
       if (!isDone) return;
       notes.buckets.delete(name);
       for (const [holder, bucket] of life.state(sharedBuckets))

@@ -6,13 +6,14 @@ import type { Style } from "../site.ts";
 import { ZONES } from "./members.ts";
 import { declareBucket, declareKey, declareUser } from "./settings.ts";
 
-export const FOUNDING_COMMANDS = ["server", "node run", "node init", "log init"];
+export const FOUNDING_COMMANDS = ["server", "node run", "node init", "up", "log init"];
 
 export type Founding = {
   readonly seed: number;
   readonly style: Style;
   readonly nodeCount: number;
   readonly hasZones: boolean;
+  readonly hasTls: boolean;
   /** Whether the settings declare a key, a user and a bucket from the start. */
   readonly declares: boolean;
   /** The last release founds it and takes the first steps, if that binary is given. */
@@ -33,6 +34,7 @@ export const upgrade: Step = {
 
 export async function found(life: Life, founding: Founding, isUpgraded: boolean): Promise<void> {
   const { east } = life;
+  east.hasTls = founding.hasTls;
   const dice = new Dice(founding.seed);
   if (isUpgraded) await east.must('ln -sf "$LAST_CAIRN" bin/cairn');
   for (let at = 0; at < founding.nodeCount; at++)
@@ -42,11 +44,14 @@ export async function found(life: Life, founding: Founding, isUpgraded: boolean)
     declareUser(life, dice);
     declareBucket(life, "site", dice.chance("public", 0.6));
   }
-  if (east.style === "prepared") {
+  if (east.style === "prepared" || east.style === "up") {
     await east.must(
-      `cairn node init --dir prepared --tls off --hosts ${east.machines.map(({ host }) => host).join()}`,
+      east.style === "up"
+        ? `cairn up --data prepared --nodes ${founding.nodeCount} --run true --timeout 90s`
+        : `cairn node init --dir prepared --tls off --hosts ${east.machines.map(({ host }) => host).join()}`,
     );
     for (const { name, id } of east.machines) await east.must(`cp -a prepared/${name}/. ${id}`);
+    await east.must("rm -r prepared");
   }
   await east.start(...east.machines);
   if (east.style === "prepared") await life.cairn(`log init --cluster ${east.machines[0]?.dir}`);

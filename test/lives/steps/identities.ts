@@ -145,7 +145,7 @@ export const keySteps: readonly Step[] = [
   },
   {
     name: "rotate the cluster secret",
-    commands: ["secret rotate"],
+    commands: ["secret rotate", "tls rotate"],
     weight: 0.5,
     async run(life, dice) {
       // The copies of a second site use the root key.
@@ -159,6 +159,8 @@ export const keySteps: readonly Step[] = [
       life.addCredential(name, former, `"$${name}"`);
       access.grant({ holder: name });
       if (await life.succeeds(`s3 key delete "\${${name}%:*}" --yes`)) life.endSecrets(name);
+      if (east.hasTls && (await life.succeeds("tls rotate --yes")))
+        await life.cairn("tls rotate --finish --yes");
     },
   },
 ];

@@ -63,8 +63,9 @@ export const memberSteps: readonly Step[] = [
       const hasZones = east.machines.some(({ zone }) => zone !== null);
       const machine = await east.addMachine(hasZones ? dice.pick("zone", ZONES) : null);
       const { name, host, dir } = machine;
-      if (east.style === "prepared")
-        await east.must(`cairn node add ${name} --host ${host} --dir ${dir} --timeout 40s --yes`);
+      const where = east.style === "up" ? `--cluster ${east.up[0]?.dir}` : `--host ${host}`;
+      if (east.style !== "peers")
+        await east.must(`cairn node add ${name} ${where} --dir ${dir} --timeout 40s --yes`);
       await east.start(machine);
       await checkHealing(life);
     },

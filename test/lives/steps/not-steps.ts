@@ -36,7 +36,6 @@ export const NOT_STEPS: Readonly<Record<string, readonly string[]>> = {
   "It needs a kubelet. The container lab runs it.": list("csi controller, csi node, csi transfer"),
   "It only explains that `backup create --init` begins a repository.": ["backup init"],
   "It serves other people's logs, and is no part of a cluster.": ["witness run"],
-  "Gap: a life's nodes have no TLS.": ["tls rotate"],
   "Gap: a life has no identity provider.": list(`
     s3 issuer create, s3 issuer update, s3 issuer revoke, s3 issuer delete, s3 role create, s3 role update,
     s3 role delete`),
@@ -44,6 +43,5 @@ export const NOT_STEPS: Readonly<Record<string, readonly string[]>> = {
     volume attach, volume detach, volume assign, lock`),
   "Gap: a life has no webhook, and never gives a watched copy up.": list("s3 skip, s3 unwatch"),
   "Gap: a life restores no log from a published copy.": ["log publish"],
-  "Gap: a life starts each node itself, on a disk that it can fill or replace.": ["up"],
   "Gap: no step copies a store while its node is stopped.": ["debug sync offline"],
 };
