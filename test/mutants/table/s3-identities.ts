@@ -67,6 +67,10 @@ export const identityMutants: readonly Mutant[] = [
     "«accessKey.slice(0, 4)»}…",
     "accessKey",
   ]),
+  inFile("missing-bucket")("admin-action-shows-buckets", "only a key with a right", [
+    "paths?.length !== 0",
+    "true",
+  ]),
   inFile("missing-bucket")("missing-bucket-shows", "an outsider alike", [
     "if («isForMissingBucket(call, route)»)",
     "false",

@@ -44,6 +44,7 @@ test("only a key with a right to the name learns that a bucket is missing, also 
   const told = [bench.root, reader, bench.standalone("granted", ["docs:w", "none/k*:r"])];
   const refused = [
     await bench.user("writer", writes),
+    await bench.user("helper", writes, { Effect: "Allow", Action: "admin:ListUsers" }),
     await bench.assume(reader, policy(writes)),
     bench.standalone("guest", ["docs:w"]),
   ];

@@ -69,8 +69,11 @@ export const keySeesBucket = (call: S3Call, bucket: string): boolean =>
  */
 export function hideMissingBucket(call: S3Call, bucket: string, key: string): void {
   const { grants = [], identity } = call.caller.key ?? {};
+  // A statement about administering names no resource, and so gives no right to any name.
   const reaches = (policy: Policy): boolean =>
-    policy.some(({ isAllow, covers }) => isAllow && (covers(bucket) || covers(`${bucket}/${key}`)));
+    policy
+      .filter(({ isAllow, paths }) => isAllow && paths?.length !== 0)
+      .some(({ covers }) => covers(bucket) || covers(`${bucket}/${key}`));
   const hasRight = grantsAllow(grants, null, bucket, null) || reaches(identity?.allows ?? []);
   const isInside = identity?.inline == null || reaches(identity.inline);
   if (!(hasRight && isInside) && !keySeesBucket(call, bucket)) throw new S3Error("AccessDenied");
