@@ -187,11 +187,10 @@ test("a world says that an object is encrypted, and takes no copy of it for dama
     return key === undefined ? [] : `${bucket}/${key}`;
   });
   const said = type(`s3 get ${path}; s3 head ${path}; s3 cp ${path} ${path}2`);
-  expect(said.split("\n").map((line) => line.replace(/.*: (\d+) (etag \S+ )?/, "$1 "))).toEqual([
-    "200 70001 bytes, encrypted, and a world has no key",
-    "200 70001 bytes, encrypted",
-    "400 the source is encrypted, and a world has no key",
-  ]);
+  expect(said.split("\n").map((line) => line.replace(/.*?: (?=500)/, ""))).toEqual(
+    Array(3).fill("500: the object is encrypted, and a world has no key"),
+  );
+  expect(type("s3 scrub")).toContain("0 damaged");
   expect(type("run 10s; status")).not.toContain("damaged");
 });
 

@@ -19,6 +19,7 @@ const SIMULATOR_FOLDERS: Readonly<Record<string, readonly string[]>> = {
   table: ["s3"],
   erasure: ["s3"],
   expiry: ["s3"],
+  access: ["access", "s3"],
   healing: ["s3"],
   feed: ["s3"],
   volume: ["volume"],

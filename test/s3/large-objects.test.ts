@@ -1,4 +1,5 @@
 /** Objects of many parts: their manifests, the list that completes them, and what their uploads leave. */
+import { parseUploadId } from "../../src/engine/s3/metadata/format.ts";
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
@@ -101,7 +102,7 @@ test("expiry removes all that a large aborted upload leaves, and no part of an o
   sim.wait([clients.begin(node, "open"), clients.begin(node, "large")]);
   sim.wait([clients.part(node, "open", 1, 5)]);
   const bucketId = bucketOf(cluster.rowsAt(node)!).id;
-  const named = { ...PLAIN, bucketId, key: "large", upload: clients.uploads.get("large")! };
+  const named = { ...PLAIN, bucketId, key: "large", upload: parseUploadId(clients.uploads.get("large")!.id)! };
   sim.wait(
     Array.from({ length: 2 * FREED_CHUNKS_MAX + 1 }, (_, at) =>
       clients.operate(node, "part", function* (table) {

@@ -5,7 +5,7 @@ import { messageKinds } from "../../src/engine/debugger/grammar/words.ts";
 
 const ENGINE = join(import.meta.dir, "..", "..", "src", "engine");
 const FOLDERS =
-  "log/merge paxos sync volume s3/metadata s3/chunks s3/audit assembly operations sim debugger".split(
+  "log/merge paxos sync volume s3/metadata s3/chunks s3/service s3/audit assembly operations sim debugger".split(
     " ",
   );
 const sourcesIn = (folder: string): string[] => [

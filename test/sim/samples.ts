@@ -6,7 +6,7 @@ import { recordedSeeds } from "../mutants/recorded.ts";
 export const SAMPLES = {
   log: { merge: 80, promotion: 30, witness: 20, intake: 20 },
   kv: { sync: 60, founding: 50 },
-  s3: { table: 50, erasure: 30, healing: 12, expiry: 25, feed: 12, audit: 12 },
+  s3: { table: 50, erasure: 30, healing: 12, expiry: 25, feed: 12, audit: 12, access: 12 },
   volume: { volume: 160, snapshot: 30, attach: 35, assign: 15 },
   node: { node: 24 },
   life: { life: 8 },

@@ -57,7 +57,7 @@ const INNER_LAYERS: Readonly<Record<string, Layers>> = {
     ["paxos"],
     ["log", "sync", "volume"],
     ["assignment", "founding", "s3"],
-    ["operations", "probes"],
+    ["access", "operations", "probes"],
     ["node"],
     ["slow"],
   ],

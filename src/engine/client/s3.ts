@@ -14,20 +14,15 @@ import { requestFailure, tlsTrustError } from "../calls/request-failures.ts";
 import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
 import type { S3Credentials } from "../s3/policy/keys.ts";
 import type { Signer } from "../s3/protocol/plans.ts";
-import { encodePath } from "../s3/protocol/request.ts";
 import {
-  ALGORITHM,
-  amzTime,
-  canonicalQuery,
-  canonicalRequest,
-  EMPTY_SHA256,
-  hmacHex,
-  plainSpaced,
-  type SignedRequest,
-  signingKey,
-  stringToSign,
-  UNSIGNED_PAYLOAD,
-} from "../s3/protocol/sigv4.ts";
+  type RequestHead,
+  type Signatory,
+  scopeOf,
+  signInHeaders,
+  signInUrl,
+  type UnsignedRequest,
+} from "../s3/protocol/signing.ts";
+import { amzTime, plainSpaced, signingKey, UNSIGNED_PAYLOAD } from "../s3/protocol/sigv4.ts";
 import { HttpRefusal, isTransient } from "./retry.ts";
 import { S3Refusal } from "./s3-refusal.ts";
 
@@ -51,16 +46,8 @@ export type S3Access = S3Credentials & {
 /** A streamed request body, sent as an unsigned payload. If `parts` throws, the request fails. */
 export type S3Stream = { readonly length: number; readonly parts: AsyncIterable<Uint8Array> };
 
-export type S3ClientRequest = {
-  readonly method: string;
-  /** `bucket` or `bucket/key`, not encoded. */
-  readonly path: string;
-  readonly query?: Readonly<Record<string, string>>;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: Uint8Array | string;
+export type S3ClientRequest = UnsignedRequest & {
   readonly stream?: S3Stream;
-  /** The SHA-256 of the body in hex, if the caller has it. */
-  readonly payloadHash?: string;
   /** Extra time added to the idle timeout, for a request on which the server works silently. */
   readonly workMs?: number;
   /** Ends the request, and the body of its response. */
@@ -124,39 +111,13 @@ export class S3Client {
   }
 
   /** The URL and headers of a signed request. */
-  sign(request: S3ClientRequest): {
-    readonly target: string;
-    readonly headers: Record<string, string>;
-  } {
-    const signer = this.signer();
-    const payloadHash =
-      request.payloadHash ??
-      (request.body === undefined ? EMPTY_SHA256 : Bun.SHA256.hash(request.body, "hex"));
-    const own = { host: this.host, "x-amz-content-sha256": payloadHash, "x-amz-date": signer.time };
-    const headers = { ...this.commonHeaders, ...request.headers, ...own };
-    const signedHeaders = Object.keys(headers).sort();
-    const covered = { headers, signedHeaders, payloadHash };
-    const { target, signature } = signed(signer, request, covered, this.collapsesSpaces === true);
-    const authorization = `${ALGORITHM} Credential=${this.access.accessKey}/${signer.scope}, SignedHeaders=${signedHeaders.join(";")}, Signature=${signature}`;
-    return { target, headers: { ...headers, authorization } };
+  sign(request: S3ClientRequest): RequestHead {
+    const headers = { ...this.commonHeaders, ...request.headers };
+    return signInHeaders(this.signatory(), { ...request, headers });
   }
 
   presign(request: Pick<S3ClientRequest, "method" | "path" | "query">, seconds: number): string {
-    const signer = this.signer();
-    const query = {
-      ...request.query,
-      "X-Amz-Algorithm": ALGORITHM,
-      "X-Amz-Credential": `${this.access.accessKey}/${signer.scope}`,
-      "X-Amz-Date": signer.time,
-      "X-Amz-Expires": String(seconds),
-      "X-Amz-SignedHeaders": "host",
-    };
-    const { target, signature } = signed(
-      signer,
-      { ...request, query },
-      { headers: { host: this.host }, signedHeaders: ["host"], payloadHash: UNSIGNED_PAYLOAD },
-    );
-    return `${this.access.url}${target}&X-Amz-Signature=${signature}`;
+    return this.access.url + signInUrl(this.signatory(), request, seconds);
   }
 
   /** Resolves when the head of a successful response has arrived. Throws the server's error. */
@@ -316,30 +277,12 @@ export class S3Client {
     return requestFailure(this.access.url, cause);
   }
 
-  private signer(): Signer {
+  private signatory(): Signatory {
+    const { accessKey, secretKey, region } = this.access;
     const time = amzTime(Date.now());
-    const scope = `${time.slice(0, 8)}/${this.access.region}/s3/aws4_request`;
-    if (this.keyed?.scope !== scope)
-      this.keyed = { scope, key: signingKey(this.access.secretKey, scope) };
-    return { ...this.keyed, time };
+    const scope = scopeOf(time, region);
+    if (this.keyed?.scope !== scope) this.keyed = { scope, key: signingKey(secretKey, scope) };
+    const signer = { ...this.keyed, time };
+    return { accessKey, signer, host: this.host, collapsesSpaces: this.collapsesSpaces === true };
   }
-}
-
-function signed(
-  signer: Signer,
-  request: S3ClientRequest,
-  covered: Pick<SignedRequest, "signedHeaders" | "payloadHash"> & {
-    headers: Record<string, string>;
-  },
-  collapsesSpaces = false,
-): { readonly target: string; readonly signature: string } {
-  const path = `/${encodePath(request.path)}`;
-  const query = Object.entries(request.query ?? {});
-  const headers = new Map(Object.entries(covered.headers));
-  if (collapsesSpaces) for (const [name, value] of headers) headers.set(name, plainSpaced(value));
-  const canonical = canonicalRequest({ ...covered, method: request.method, path, query, headers });
-  return {
-    target: query.length === 0 ? path : `${path}?${canonicalQuery(query)}`,
-    signature: hmacHex(signer.key, stringToSign(signer, canonical)),
-  };
 }

@@ -8,7 +8,7 @@ import { foundingArea } from "./founding/area.ts";
 import { lifeArea } from "./life/area.ts";
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
 import { auditArea, intakeArea, nodeArea, slowArea } from "./node/area.ts";
-import { erasureArea, expiryArea, healingArea, s3Area } from "./s3/area.ts";
+import { accessArea, erasureArea, expiryArea, healingArea, s3Area } from "./s3/area.ts";
 import { feedArea } from "./s3/feed-area.ts";
 import { syncArea } from "./sync/area.ts";
 import type { Area } from "./verbs/area.ts";
@@ -29,6 +29,7 @@ export const areas: readonly Area[] = [
   auditArea,
   healingArea,
   expiryArea,
+  accessArea,
   erasureArea,
   foundingArea,
   slowArea,

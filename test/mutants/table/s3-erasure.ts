@@ -61,7 +61,7 @@ export const s3ErasureMutants: readonly Mutant[] = [
     "listingOf(newer) === listingOf(sources)",
     "true",
   ]),
-  seeded("copy-shares-weaker-chunk", [
+  tested("copy-shares-weaker-chunk", "lets no standard object share", [
     "source.isReduced && !isReduced && this.chunks.rules.coding !== null",
     "false",
   ]),

@@ -1,4 +1,5 @@
 /** Writes, reads, repairs and conversions of coded chunks, in the simulator. */
+
 import { expect, test } from "bun:test";
 import { joinBytes } from "../../../src/engine/base/bytes.ts";
 import { nodeId } from "../../../src/engine/base/ids.ts";
@@ -9,9 +10,12 @@ import { chunkPath } from "../../../src/engine/s3/chunks/storage/chunks.ts";
 import { withShard } from "../../../src/engine/s3/metadata/chunk-table.ts";
 import { CODE_4_2, isParity, shardIdOf } from "../../../src/engine/s3/metadata/codes.ts";
 import { lossesSurvived, nodesOf } from "../../../src/engine/s3/metadata/layout.ts";
+import { findVersion } from "../../../src/engine/s3/metadata/objects.ts";
+import { bucketOf } from "../../../src/engine/sim/s3/cluster.ts";
+import { bucketRef, EMPTY_OBJECT } from "../../../src/engine/sim/s3/command-parts.ts";
 import { choicesOf } from "../../../src/engine/sim/s3/layout-checks.ts";
-import { outcomeText } from "../../../src/engine/sim/s3/replies.ts";
-import { withMover } from "../../../src/engine/sim/s3/transfers.ts";
+import { simHostOf } from "../../../src/engine/sim/s3/node.ts";
+import { commitReply, outcomeText } from "../../../src/engine/sim/s3/replies.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../../only-computes.ts";
 import { markCount } from "../../sim/slow-links.ts";
@@ -19,6 +23,7 @@ import { A, B, BLOCK, C, codedWorld } from "./world.ts";
 
 onlyComputes();
 
+const inLane = (table, job) => simHostOf(table).inLane(job(simHostOf(table).lane.mover));
 const REDUCED = { isReduced: true };
 const SIZE = 40.5 * BLOCK;
 
@@ -105,7 +110,7 @@ test("a bucket's class converts its objects in both directions, but weakens no s
   ok(other.createBucket(A, false));
   ok(clients.put(A, "own", SIZE));
   ok(clients.put(A, "shared", SIZE));
-  ok(other.copy(A, "shared", "copy", null, clients));
+  ok(other.copy(A, "shared", "copy", clients));
   ok(clients.setClass(A, true));
   run(20_000);
   expect(forms()).toEqual(["2+1", "copies"]);
@@ -117,9 +122,33 @@ test("a bucket's class converts its objects in both directions, but weakens no s
 });
 
 test("the leader lets no standard object share reduced data", () => {
-  const { clients, ok, answer } = codedWorld(3);
+  const { clients, ok, answer, forms } = codedWorld(3);
   ok(clients.put(A, "k", SIZE, REDUCED));
-  expect(answer(clients.copy(A, "k", "copy"))).toContain("ConditionalRequestConflict");
+  // The gateway writes such a copy anew, so only one that raced with a change of class asks for this.
+  const sharing = clients.operate(A, "copy", function* (table) {
+    const { stamp } = table.deps.read((rows) =>
+      findVersion(rows, bucketOf(rows), "k", null),
+    )!.version;
+    const source = {
+      bucket: "docs",
+      key: "k",
+      versionId: null,
+      stamp,
+      isShared: true,
+      keepsTags: true,
+    };
+    const command = {
+      kind: "put",
+      ...bucketRef(table),
+      key: "copy",
+      ...EMPTY_OBJECT,
+      source,
+    } as const;
+    return commitReply(yield* table.commit(command), "200");
+  });
+  expect(answer(sharing)).toContain("ConditionalRequestConflict");
+  ok(clients.copy(A, "k", "copy"));
+  expect(forms().sort()).toEqual(["2+1", "copies"]);
 });
 
 test("standard chunks stay copies until the operator asks, and follow the zones afterwards", () => {
@@ -155,7 +184,7 @@ test("a download follows its chunk through a conversion", () => {
   ok(clients.put(A, "k", SIZE, REDUCED));
   const { id, size } = checkers.chunks[0]!;
   const get = clients.operate(B, "slow get", (table) =>
-    withMover(table, size, function* (mover) {
+    inLane(table, function* (mover) {
       const reader = mover.openReader([{ id, size, from: 0, to: size }]);
       let bytes = (yield* reader.next())!.length;
       yield* sleep(table.deps, 30_000, "client");
@@ -177,7 +206,7 @@ test("the shards of a deleted object are found while their grace period keeps th
   const { id, size } = checkers.chunks[0]!;
   ok(clients.remove(A, "k"));
   const get = clients.operate(A, "late get", (table) =>
-    withMover(table, size, function* (mover) {
+    inLane(table, function* (mover) {
       const reader = mover.openReader([{ id, size, from: 0, to: size }]);
       const pieces = [];
       for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())

@@ -8,12 +8,14 @@ import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
 import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
-import { codingIn } from "../../s3/metadata/chunk-table.ts";
-import { nodesOf } from "../../s3/metadata/layout.ts";
+import { chunkAt, codingIn } from "../../s3/metadata/chunk-table.ts";
+import { type Layout, nodesOf } from "../../s3/metadata/layout.ts";
+import { findVersion } from "../../s3/metadata/objects.ts";
 import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX, prefixes } from "../../s3/metadata/schema.ts";
 import { isBucketName } from "../../s3/protocol/request.ts";
+import { runAccessSeed } from "../../sim/access/seed.ts";
 import type { S3Clients } from "../../sim/s3/clients.ts";
-import type { S3ClusterOptions } from "../../sim/s3/cluster.ts";
+import { bucketOf, type S3ClusterOptions } from "../../sim/s3/cluster.ts";
 import { runErasureSeed } from "../../sim/s3/erasure-seed.ts";
 import { runExpirySeed } from "../../sim/s3/expiry-seed.ts";
 import { runHealingSeed } from "../../sim/s3/healing-seed.ts";
@@ -165,6 +167,13 @@ function traffic({ cluster, clients }: S3Sim): string[] {
   ];
 }
 
+/** Where the gateway's replica says that an object's data is. */
+function layoutOfObject({ cluster }: S3Sim, { bucket, key, gateway }: SentPut): Layout {
+  const rows = cluster.rowsAt(gateway);
+  const id = rows && findVersion(rows, bucketOf(rows, bucket), key, null)?.version.chunk;
+  return (rows && id ? chunkAt(rows, id) : null) ?? { holders: [], shards: [] };
+}
+
 /** Says which way the data of the last `put` went, which is the point of tabled's design. */
 export function dataPathNotes({ lastPut, cluster }: S3Sim, sinceMs: number): string[] {
   const leader = cluster.leader();
@@ -206,8 +215,9 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
           ...storageClass,
           cut,
           isOnce,
-          onCommit: ({ chunk, shards }) => {
-            sent.commit = { holders: chunk?.holders ?? [], shards, atMs: sim.world.nowMs };
+          onAcknowledged: () => {
+            const { holders, shards } = layoutOfObject(sim, sent);
+            sent.commit = { holders, shards, atMs: sim.world.nowMs };
           },
         });
       });
@@ -268,7 +278,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const [from, key] = [keyIn(words), keyIn(words)];
       const clients = clientsIn(sim, words);
       const origin = sim.clientsOf(bucketNamed(sim, words.key("from") ?? clients.bucket));
-      return request(sim, words, (via) => clients.copy(via, from, key, null, origin));
+      return request(sim, words, (via) => clients.copy(via, from, key, origin));
     },
   },
   {
@@ -535,4 +545,13 @@ export const expiryArea: Area = {
   summary: "the same service; its seeds let objects expire while one node's clock is wrong",
   example: "world expiry nodes=3",
   runSeed: runExpirySeed,
+};
+
+export const accessArea: Area = {
+  ...s3Area,
+  name: "access",
+  summary:
+    "the same service; its seeds change keys, policies and locks, and try them at every node",
+  example: "world access nodes=3",
+  runSeed: runAccessSeed,
 };

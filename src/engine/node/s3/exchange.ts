@@ -2,9 +2,11 @@
  * One S3 request and its buffered body. Readers pass their offset, so that skipped bytes cause an error
  * instead of a truncated body. Hot path.
  */
+
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import { type Future, futureOf } from "../../host/task.ts";
 import { BodyReader } from "../../http/body.ts";
 import type { HttpHead } from "../../http/head.ts";
 import type { UploadClient } from "../../s3/api/data/jobs.ts";
@@ -131,6 +133,10 @@ export class Exchange implements ClientRequest {
     invariant(whole.length === body.bytesSoFar, "a body is peeked at before it is read");
     this.wasPeeked = true;
     return whole;
+  }
+
+  startRead(offset: number): Future<Uint8Array | null> {
+    return futureOf(this.read(offset));
   }
 
   async read(offset: number, bytesMax = Number.POSITIVE_INFINITY): Promise<Uint8Array | null> {

@@ -4,6 +4,7 @@
  */
 
 import { immediateTask, type Task } from "../../host/task.ts";
+import type { LogAccess } from "../../http/access.ts";
 import type { LargeRead } from "../../paxos/services/large-read.ts";
 import type { LogClient } from "../audit/log-client.ts";
 import { auditOf } from "../metadata/audit/trail.ts";
@@ -13,7 +14,7 @@ import { type Audit, type Bucket, bucketRow, rowKeys, versionOf } from "../metad
 import type { CommitResult } from "../metadata/service.ts";
 import type { AccessKey, Keyring } from "../policy/keys.ts";
 import { leaderError, S3Error } from "../protocol/errors.ts";
-import type { ChunkSigning, LaneJobs } from "../protocol/plans.ts";
+import { type ChunkSigning, type LaneJobs, SMALL_BODY_BYTES } from "../protocol/plans.ts";
 import {
   encodePath,
   isBucketName,
@@ -28,6 +29,7 @@ import type { AclDefaults } from "./access/acl-defaults.ts";
 import { findKey } from "./auth/find-key.ts";
 import { Payload } from "./body/payload.ts";
 import { parseXml, type XmlElement } from "./body/xml.ts";
+import type { ListBudget } from "./buckets/list-budget.ts";
 import type { DataPath } from "./data/intake.ts";
 
 export const XML_BYTES_MAX = 256 * 1_024;
@@ -37,8 +39,17 @@ export const LONG_XML_BYTES_MAX = 4 * 1_024 * 1_024;
 export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 export const OBJECT_BYTES_MAX = 5 * 1_024 ** 4;
 
-import type { LogAccess } from "../../http/access.ts";
-import type { ListBudget } from "./buckets/list-budget.ts";
+/** The sizes that the simulator scales down together with its blocks. */
+export type GatewaySizes = {
+  /** Up to this size the main thread moves object data itself. */
+  readonly smallBodyBytes: number;
+  /** The least size of each part of an object but the last. */
+  readonly partBytesMin: number;
+};
+export const REAL_SIZES: GatewaySizes = {
+  smallBodyBytes: SMALL_BODY_BYTES,
+  partBytesMin: 5 * 1_024 * 1_024,
+};
 
 /** The MinIO settings of `cairn server`. */
 export type MinioMode = {
@@ -55,6 +66,7 @@ export type S3Services = DataPath & {
   /** Runs a large read off the main thread, on the newest chosen state. */
   large<Ask, Result>(read: LargeRead<Ask, Result>, ask: Ask): Task<Result>;
   readonly listBudget: ListBudget;
+  readonly sizes: GatewaySizes;
   /** When the gateway first served, by the monotonic clock. */
   readonly openedMs: number;
   readonly table: S3Node;

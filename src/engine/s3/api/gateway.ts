@@ -36,7 +36,7 @@ import { answerSts, isStsCall, stsErrorResponse } from "./auth/sts.ts";
 import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
 import { corsHeaders, stsCorsHeaders } from "./buckets/cors.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
-import { findBucket, perform, S3Call, type S3Services } from "./call.ts";
+import { findBucket, perform, REAL_SIZES, S3Call, type S3Services } from "./call.ts";
 import { startDownload } from "./data/object-data.ts";
 import { TransferSlots } from "./data/transfers.ts";
 import { healthCheckIn } from "./minio.ts";
@@ -51,6 +51,7 @@ export type GatewayOptions = {
   /** The base domain for virtual-host requests: a subdomain names a bucket. */
   readonly domain: string | null;
   readonly signatureV2: boolean;
+  readonly sizes?: S3Services["sizes"];
   readonly minio?: S3Services["minio"];
   readonly acls: S3Services["acls"];
   /** The prefix of every request ID, unique to this process. */
@@ -181,6 +182,7 @@ export class S3Gateway {
         throw new EngineError("NOT_READY", "this node does not have the cluster's secret");
       },
       signatureV2: options.signatureV2,
+      sizes: options.sizes ?? REAL_SIZES,
       minio: options.minio,
       acls: options.acls,
       logAccess: options.logAccess,

@@ -144,16 +144,20 @@ export const slowDown = (): S3Error =>
 export const notImplemented = (what: string): S3Error =>
   new S3Error("NotImplemented", `${what} is not implemented.`);
 
+/** The header with Cairn's own error code, in the response to a request that the node could not carry out. */
+export const CAUSE_HEADER = "x-cairn-error";
+
 /** Converts a thrown error into an S3 error for the client. Returns null if the error is a bug. */
 export function asS3Error(error: unknown): S3Error | null {
   if (error instanceof S3Error) return error;
   if (!(error instanceof EngineError)) return null;
   const message = `${error.code}: ${error.message}`;
-  if (error.code === "CHUNK_FULL") return new S3Error("InsufficientStorage", message);
-  if (error.row.exit !== 6) return new S3Error("InternalError", message);
+  const headers = { [CAUSE_HEADER]: error.code };
+  if (error.code === "CHUNK_FULL") return new S3Error("InsufficientStorage", message, { headers });
+  if (error.row.exit !== 6) return new S3Error("InternalError", message, { headers });
   const outcome = error.code === "PAXOS_OUTCOME_UNKNOWN" ? { "x-cairn-outcome": "unknown" } : {};
   return new S3Error("ServiceUnavailable", message, {
-    headers: { "retry-after": "1", ...outcome },
+    headers: { ...headers, "retry-after": "1", ...outcome },
   });
 }
 

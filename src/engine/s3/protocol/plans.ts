@@ -12,11 +12,11 @@ import type { Checksum, Digest, WrittenChunk } from "../metadata/schema.ts";
 import type { Algorithm } from "./checksums.ts";
 
 /** Up to this size the main thread moves object data itself, which costs less than a job for a worker thread. */
-const SMALL_BODY_BYTES = 64 * 1_024;
+export const SMALL_BODY_BYTES = 64 * 1_024;
 
 /** Whether a body is known to be small. This affects only speed: any thread can read any body. */
-export const isSmallBody = (bytes: number | null): boolean =>
-  bytes !== null && bytes <= SMALL_BODY_BYTES;
+export const isSmallBody = (bytes: number | null, bytesMax = SMALL_BODY_BYTES): boolean =>
+  bytes !== null && bytes <= bytesMax;
 
 /** A read of object data. `spans` use plaintext offsets, and `key` is the data key or null. */
 export type ReadPlan = {
@@ -50,10 +50,10 @@ export const allSpansOf = ({ spans, rest }: ReadPlan): readonly ChunkSpan[] =>
     ? spans
     : spans.concat(chunkSpans(new PartList(rest.parts), rest.from, rest.to));
 
-export const isSmallRead = ({ spans, rest }: ReadPlan): boolean =>
+export const isSmallRead = ({ spans, rest }: ReadPlan, bytesMax = SMALL_BODY_BYTES): boolean =>
   rest === undefined &&
-  spans.reduce((sum, { from, to }) => sum + to - from, 0) <= SMALL_BODY_BYTES &&
-  spans.every(({ size }) => size <= SMALL_BODY_BYTES);
+  spans.reduce((sum, { from, to }) => sum + to - from, 0) <= bytesMax &&
+  spans.every(({ size }) => size <= bytesMax);
 
 /** The key, time and scope that sign one request and the chunks of its body. */
 export type Signer = {

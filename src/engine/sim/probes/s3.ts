@@ -56,7 +56,7 @@ export class S3Probe implements ServiceProbe {
     const request = clients.put(via, key, keptBytes + EXTRA_BYTES);
     return () => {
       if (outcomeText(request) === null) return "waiting";
-      if ((clients.histories.byKey.get(key)?.stamp ?? 0) === 0) return "failed";
+      if ((clients.histories.byKey.get(key)?.version ?? 0) === 0) return "failed";
       this.acknowledged.push(key);
       return "acknowledged";
     };

@@ -1,77 +1,76 @@
 /**
- * The clients of the simulated S3 cluster. They call the data path as the gateway does, and check the
- * responses:
+ * The clients of the simulated S3 cluster. They send signed requests to the nodes' gateways, and check
+ * the responses:
  *   S-bytes   a GET that ends cleanly has the whole body of one write
  *   S-cut     a PUT whose client hung up is never visible
- *   S-order   a GET sees every write that was acknowledged before it began, or a later one
  *   S-own     a node acknowledges a write only when its own replica has it
- * `histories.ts` checks S-copy and S-once.
+ * `histories.ts` checks S-order, S-copy and S-once.
  */
 
-import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBytes, prng } from "../../base/prng.ts";
 import { escapeLine } from "../../base/text.ts";
-import { type Task, until } from "../../host/task.ts";
-import { awaitFreshness, type Consistency, commit } from "../../s3/chunks/deps.ts";
-import { chunkSpans, readManifestParts } from "../../s3/chunks/transfer/reader.ts";
-import { auditHash } from "../../s3/metadata/audit/record.ts";
+import type { Task } from "../../host/task.ts";
+import { element, leaf, parseXml } from "../../s3/api/body/xml.ts";
 import { codingIn } from "../../s3/metadata/chunk-table.ts";
-import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
-import { S3_FORMAT } from "../../s3/metadata/format.ts";
-import { listObjects } from "../../s3/metadata/listing.ts";
-import { PartList } from "../../s3/metadata/manifest.ts";
-import { findVersion, inlineDataOf } from "../../s3/metadata/objects.ts";
-import type { S3Rows } from "../../s3/metadata/rows.ts";
-import {
-  type ChunkId,
-  type Digest,
-  decodeHead,
-  isInline,
-  partRow,
-  rowKeys,
-  type S3Part,
-  stampText,
-  uploadRow,
-  versionOf,
-} from "../../s3/metadata/schema.ts";
-import type { CommitResult } from "../../s3/metadata/service.ts";
-import { ciphertextSpan } from "../../s3/protocol/cipher.ts";
+import { parseUploadId, S3_FORMAT } from "../../s3/metadata/format.ts";
+import { type ChunkId, stampText } from "../../s3/metadata/schema.ts";
+import { encodePath } from "../../s3/protocol/request.ts";
 import type { S3Node } from "../../s3/service/node.ts";
 import { noting, taskWaits, unstartedNote } from "../waiting/follow.ts";
-import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
-import {
-  bucketRef,
-  bucketsIn,
-  isAuditedBucket,
-  isReducedBucket,
-  NO_ATTRIBUTES,
-} from "./command-parts.ts";
-import { KeyHistories, type KeyHistory, type ObjectWrite } from "./histories.ts";
+import { KnownBodies } from "./bodies.ts";
+import { BUCKET, type S3Cluster } from "./cluster.ts";
+import { bucketRef } from "./command-parts.ts";
+import { type ClientRequest, type ClientResponse, exchange } from "./exchange.ts";
+import { KeyHistories, type ObjectWrite } from "./histories.ts";
+import { simHostOf } from "./node.ts";
 import {
   CONNECTION_REFUSED,
   commitReply,
   errorToReply,
   failedReply,
-  NO_SUCH_KEY,
   outcomeText,
+  refusalReply,
   type S3Reply,
   type SimS3Request,
 } from "./replies.ts";
-import { simHostOf, withMover, writeObjectData } from "./transfers.ts";
 
-type Data = Pick<CommandOf<"put">, "chunk" | "shards" | "inline" | "digests">;
-/** How a body is sent. `cut` is the number of bytes after which its client hangs up. */
-type Sending = {
+type PutOptions = Pick<ClientRequest, "isLengthKnown"> & {
+  /** The number of bytes after which the client hangs up. */
   readonly cut?: number | null;
+  /** The storage class. Without it, that of the bucket applies. */
   readonly isReduced?: boolean;
-  readonly isLengthKnown?: boolean;
-  readonly inlineBytesMax?: number;
+  /** Whether the request has If-None-Match. */
+  readonly isOnce?: boolean;
+  onAcknowledged?(): void;
 };
 
-const ENCRYPTED = "encrypted, and a world has no key";
+export type OpenUpload = {
+  readonly id: string;
+  /** The ETags of the acknowledged parts, by number. */
+  readonly parts: Map<number, string>;
+  isCompletionSent: boolean;
+};
+
+/** Reads a response. Returns nothing for one whose status and code say all. */
+type Reader = (response: ClientResponse) => S3Reply | undefined;
+
 const LISTED_COUNT_MAX = 50;
+const PUBLIC_BUCKET_HEADERS = { "x-amz-acl": "public-read", "x-cairn-public-objects": "true" };
+const LINEARIZABLE = { "x-cairn-consistency": "linearizable" };
+
+/** Makes a reader that leaves the errors to their codes. */
+const ifDone =
+  (read: (response: ClientResponse) => S3Reply): Reader =>
+  (response) =>
+    response.error === null ? read(response) : undefined;
+
+const unquoted = (etag = ""): string => etag.replaceAll('"', "");
+const readVersionOf = ({ headers }: ClientResponse): number =>
+  Number(headers["x-cairn-read-version"]);
+/** The Paxos version of a write. The early head of a slow response has only the version that was read. */
+const versionOf = (response: ClientResponse): number =>
+  Number(response.headers["x-cairn-version"] ?? readVersionOf(response));
 
 /** The clients of one bucket. */
 export class S3Clients {
@@ -81,14 +80,12 @@ export class S3Clients {
   /** S3 requests that each node has accepted. */
   readonly served: Map<NodeId, number>;
   readonly histories: KeyHistories;
-  /** The ID of the open upload for each key. */
-  readonly uploads = new Map<string, number>();
-  /** The chunks that these clients have begun to write. */
+  readonly uploads = new Map<string, OpenUpload>();
+  /** The chunks that worker threads have begun to write for these clients. */
   readonly chunkIds = new Set<ChunkId>();
   violation: string | null = null;
   private readonly cluster: S3Cluster;
-  /** The written bodies by ETag, which is `w` and a number. A body is null if its client disconnected. */
-  private readonly bodies: Map<string, Uint8Array | null>;
+  private readonly bodies: KnownBodies;
   /** The first bucket's clients, which record the violations of all. */
   private readonly first: S3Clients;
 
@@ -99,98 +96,92 @@ export class S3Clients {
     this.histories = new KeyHistories(this.first);
     this.requests = first?.requests ?? [];
     this.served = first?.served ?? new Map();
-    this.bodies = first?.bodies ?? new Map();
+    this.bodies = first?.bodies ?? new KnownBodies();
   }
 
-  put(
-    via: NodeId,
-    key: string,
-    size: number,
-    how: Sending & { isOnce?: boolean; onCommit?(data: Data): void } = {},
-  ): SimS3Request {
-    const { isOnce = false } = how;
-    const history = this.histories.of(key);
-    history.isMixed ||= !isOnce;
-    const ifNoneMatch = isOnce ? "*" : null;
-    const write = this.histories.sent(key);
-    const request = this.request(via, `put ${this.nameOf(key)}`, (table) => {
-      const isReduced = how.isReduced ?? isReducedBucket(table, this.bucket);
-      return this.store(
-        table,
-        size,
-        { ...how, isReduced, inlineBytesMax: table.inlineBytesMax() },
-        (etag, data) => {
-          write.content = etag;
-          how.onCommit?.(data);
-          const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES, isReduced };
-          return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
-        },
-        (done) => this.written(write, key, done, isOnce),
-      );
+  put(via: NodeId, key: string, size: number, how: PutOptions = {}): SimS3Request {
+    const { cut = null, isOnce = false, isReduced, isLengthKnown } = how;
+    const { data: body, etag } = this.bodies.make(size, cut !== null);
+    const headers: Record<string, string> = isOnce ? { "if-none-match": "*" } : {};
+    if (isReduced !== undefined)
+      headers["x-amz-storage-class"] = isReduced ? "REDUCED_REDUNDANCY" : "STANDARD";
+    const write = this.histories.sent(key, etag, isOnce);
+    const request = { method: "PUT", path: this.pathOf(key), headers, body, cut, isLengthKnown };
+    write.request = this.send(via, `put ${this.nameOf(key)}`, request, (response) => {
+      const { error } = response;
+      if (cut !== null && error === null) this.broken(`S-cut ${key} was stored without its client`);
+      if (cut !== null && (error === "IncompleteBody" || error === "RequestTimeout"))
+        return `hung up after ${cut} of ${size} bytes`;
+      if (error !== null) return undefined;
+      how.onAcknowledged?.();
+      return this.written(key, write, response);
     });
-    write.request = request;
-    return request;
+    return write.request;
   }
 
   begin(via: NodeId, key: string): SimS3Request {
-    const { bucket, uploads } = this;
-    return this.request(via, `upload ${this.nameOf(key)} begin`, function* (table) {
-      const named = { ...bucketRef(table, bucket), key, ...NO_ATTRIBUTES };
-      const done = yield* table.commit({
-        kind: "begin",
-        isReducedAsked: false,
-        conditions: null,
-        ...named,
-        isReduced: isReducedBucket(table, bucket),
-        algorithm: "",
-        isFullObject: false,
-      });
-      uploads.set(key, done.stamp);
-      return commitReply(done, `200 upload ${stampText(done.stamp)}`);
+    const request = { method: "POST", path: this.pathOf(key), query: { uploads: "" } };
+    const read = ifDone(({ body }) => {
+      const id = parseXml(body, "InitiateMultipartUploadResult").required("UploadId");
+      this.uploads.set(key, { id, parts: new Map(), isCompletionSent: false });
+      return `200 upload ${stampText(parseUploadId(id) ?? 0)}`;
     });
+    return this.send(via, `upload ${this.nameOf(key)} begin`, request, read);
   }
 
   part(via: NodeId, key: string, number: number, size: number): SimS3Request {
-    const upload = this.uploads.get(key) ?? 0;
-    return this.request(via, `upload ${this.nameOf(key)} part ${number}`, (table) =>
-      this.store(
-        table,
-        size,
-        { isReduced: this.isUploadReduced(table, key, upload) },
-        (etag, { chunk, shards, digests }) => {
-          return {
-            kind: "part",
-            ...bucketRef(table, this.bucket),
-            key,
-            upload,
-            number,
-            etag,
-            checksum: null,
-            chunk,
-            shards,
-            source: null,
-            digests,
-          };
-        },
-        () => {},
-      ),
-    );
+    const { id, parts } = this.uploadOf(key);
+    const { data: body, etag } = this.bodies.make(size, false);
+    const query = { uploadId: id, partNumber: String(number) };
+    const request = { method: "PUT", path: this.pathOf(key), query, body };
+    const read = ifDone((response) => {
+      parts.set(number, etag);
+      return this.committedText(etag, response);
+    });
+    return this.send(via, `upload ${this.nameOf(key)} part ${number}`, request, read);
   }
 
-  /** Copies an object by sharing its data: all of it, or its first chunk as a part of the key's upload. */
-  copy(
-    via: NodeId,
-    from: string,
-    key: string,
-    number: number | null = null,
-    origin: S3Clients = this,
-  ): SimS3Request {
-    this.histories.of(key).isMixed = true;
-    const text = `copy ${origin.nameOf(from)} ${this.nameOf(key)}${number === null ? "" : ` part ${number}`}`;
-    const to = number ?? this.histories.sent(key);
-    const request = this.request(via, text, (table) => this.copying(table, origin, from, key, to));
-    if (typeof to !== "number") to.request = request;
-    return request;
+  /** Copies an object, which shares the data of its source unless the storage class differs. */
+  copy(via: NodeId, from: string, key: string, origin: S3Clients = this): SimS3Request {
+    const write = this.histories.sent(key, origin.histories.contentOf(from) ?? undefined);
+    write.isGuess = true;
+    const headers: Record<string, string> = {
+      "x-amz-copy-source": encodePath(origin.pathOf(from)),
+    };
+    // S3 refuses a copy of an object onto itself that changes nothing.
+    if (origin === this && from === key) headers["x-amz-metadata-directive"] = "REPLACE";
+    const request = { method: "PUT", path: this.pathOf(key), headers };
+    const read = ifDone((response) => {
+      write.content = unquoted(parseXml(response.body, "CopyObjectResult").required("ETag"));
+      write.isGuess = false;
+      origin.histories.copied(from, readVersionOf(response), versionOf(response));
+      return this.written(key, write, response);
+    });
+    write.request = this.send(
+      via,
+      `copy ${origin.nameOf(from)} ${this.nameOf(key)}`,
+      request,
+      read,
+    );
+    return write.request;
+  }
+
+  /** Copies an object, or the first of its parts, as a part of the key's upload. */
+  copyPart(via: NodeId, from: string, key: string, number: number): SimS3Request {
+    const { id, parts } = this.uploadOf(key);
+    const headers: Record<string, string> = { "x-amz-copy-source": encodePath(this.pathOf(from)) };
+    const size = this.bodies.get(this.histories.contentOf(from) ?? "")?.firstPartBytes ?? 0;
+    if (size > 0) headers["x-amz-copy-source-range"] = `bytes=0-${size - 1}`;
+    const query = { uploadId: id, partNumber: String(number) };
+    const request = { method: "PUT", path: this.pathOf(key), query, headers };
+    const read = ifDone((response) => {
+      const etag = unquoted(parseXml(response.body, "CopyPartResult").required("ETag"));
+      parts.set(number, etag);
+      this.histories.copied(from, readVersionOf(response), versionOf(response));
+      return this.committedText(etag, response);
+    });
+    const text = `copy ${this.nameOf(from)} ${this.nameOf(key)} part ${number}`;
+    return this.send(via, text, request, read);
   }
 
   /** Turns on the bucket's usage counters, as setting a quota does. */
@@ -214,101 +205,108 @@ export class S3Clients {
     });
   }
 
+  /** Completes the key's upload with all its acknowledged parts. */
   complete(via: NodeId, key: string): SimS3Request {
-    this.histories.of(key).isMixed = true;
-    const upload = this.uploads.get(key) ?? 0;
-    const write = this.histories.sent(key);
-    const request = this.request(via, `upload ${this.nameOf(key)} complete`, (table) =>
-      this.completing(table, key, upload, write),
+    const upload = this.uploadOf(key);
+    const parts = [...upload.parts].sort(([a], [b]) => a - b);
+    const etag = this.bodies.join(parts.map(([, each]) => each));
+    const listed = parts.map(([number, each]) =>
+      element("Part", leaf("PartNumber", number), leaf("ETag", each)),
     );
-    write.request = request;
-    return request;
+    const body = element("CompleteMultipartUpload", ...listed);
+    const request = {
+      method: "POST",
+      path: this.pathOf(key),
+      query: { uploadId: upload.id },
+      body,
+    };
+    const write = this.histories.sent(key, etag);
+    // The response to a repeated completion does not say which of them wrote the object, or when.
+    const isRepeat = upload.isCompletionSent;
+    upload.isCompletionSent = parts.length > 0;
+    const read = ifDone((response) =>
+      isRepeat ? `200 etag ${this.bodies.nameOf(etag)}` : this.written(key, write, response),
+    );
+    write.request = this.send(via, `upload ${this.nameOf(key)} complete`, request, read);
+    return write.request;
   }
 
   abort(via: NodeId, key: string): SimS3Request {
-    const { bucket } = this;
-    const upload = this.uploads.get(key) ?? 0;
-    return this.request(via, `upload ${this.nameOf(key)} abort`, function* (table) {
-      return commitReply(
-        yield* commit(table.deps, { kind: "abort", ...bucketRef(table, bucket), key, upload }),
-        "204",
-      );
-    });
+    const query = { uploadId: this.uploadOf(key).id };
+    const request = { method: "DELETE", path: this.pathOf(key), query };
+    return this.send(via, `upload ${this.nameOf(key)} abort`, request);
   }
 
   remove(via: NodeId, key: string): SimS3Request {
-    const { bucket } = this;
-    const history = this.histories.of(key);
-    history.isMixed = true;
     const write = this.histories.sent(key, null);
-    const request = this.request(via, `rm ${this.nameOf(key)}`, function* (table) {
-      history.openDeletes++;
-      const items = [deletionOf(key)];
-      const command = { ...bucketRef(table, bucket), items, agreedMs: null, bypasses: null };
-      const done = yield* table.commit({ kind: "delete", ...command, via: null });
-      const { stamp } = done;
-      history.openDeletes--;
-      history.stamps.push(stamp);
-      if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: true });
-      const error = done.error || (done.items[0]?.error ?? "");
-      if (error === "") write.version = versionOf(stamp);
-      return commitReply({ error }, `204 deleted in Paxos version ${versionOf(stamp)}`);
+    const request = { method: "DELETE", path: this.pathOf(key) };
+    const read = ifDone((response) => {
+      this.histories.acknowledged(key, write, versionOf(response));
+      return `204 deleted in Paxos version ${versionOf(response)}`;
     });
-    write.request = request;
-    return request;
+    write.request = this.send(via, `rm ${this.nameOf(key)}`, request, read);
+    return write.request;
   }
 
   get(via: NodeId, key: string, isLocal = false): SimS3Request {
-    const before = isLocal ? null : { ...this.histories.of(key) };
-    return this.request(
-      via,
-      `get ${this.nameOf(key)}`,
-      (table) => this.getting(table, key, before),
-      isLocal ? "local" : "linearizable",
-    );
+    const known = isLocal ? 0 : this.histories.of(key).version;
+    const request = { method: "GET", path: this.pathOf(key), headers: isLocal ? {} : LINEARIZABLE };
+    return this.send(via, `get ${this.nameOf(key)}`, request, (response) => {
+      const { error, headers } = response;
+      if (error !== null && error !== "NoSuchKey") return undefined;
+      const etag = error === null ? unquoted(headers["etag"]) : null;
+      if (readVersionOf(response) < known || this.histories.isReplaced(key, etag, known))
+        this.broken(`S-order ${via} returned ${key} as it was before Paxos version ${known}`);
+      return etag === null ? undefined : this.checkedBody(via, key, etag, response);
+    });
   }
 
   head(via: NodeId, key: string): SimS3Request {
-    return this.read(via, `head ${this.nameOf(key)}`, (rows) => {
-      const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
-      if (version === undefined || version.isMarker) return null;
-      const { etag, size, encryption } = version;
-      return [`etag ${etag}`, `${size} bytes`, ...(encryption === null ? [] : ["encrypted"])];
+    const request = { method: "HEAD", path: this.pathOf(key), headers: LINEARIZABLE };
+    const read = ifDone(({ headers }) => {
+      const note = "x-amz-server-side-encryption" in headers ? ", encrypted" : "";
+      const name = escapeLine(this.bodies.nameOf(unquoted(headers["etag"])));
+      return `200 etag ${name}, ${headers["content-length"]} bytes${note}`;
     });
+    return this.send(via, `head ${this.nameOf(key)}`, request, read);
   }
 
   /** Lists the first page of objects. */
   list(via: NodeId, prefix: string, delimiter: string): SimS3Request {
-    const { bucket } = this;
-    return this.read(via, `list ${bucket}/${escapeLine(prefix)}`, (rows) => {
-      const { id } = bucketOf(rows, bucket);
-      const query = { bucket: id, prefix, delimiter, marker: "", stampMarker: null };
-      const page = listObjects(rows, { ...query, countMax: LISTED_COUNT_MAX });
-      const objects = page.entries.map(
-        ({ key, row }) => `${key} (${decodeHead(row.value).size} bytes)`,
-      );
-      return [...page.prefixes, ...objects, ...(page.next === null ? [] : ["and more"])];
+    const query = { "list-type": "2", prefix, delimiter, "max-keys": String(LISTED_COUNT_MAX) };
+    const request = { method: "GET", path: this.bucket, query, headers: LINEARIZABLE };
+    const read = ifDone(({ body }) => {
+      const page = parseXml(body, "ListBucketResult");
+      return listText([
+        ...page.all("CommonPrefixes").map((each) => each.required("Prefix")),
+        ...page.all("Contents").map((each) => `${each.text("Key")} (${each.text("Size")} bytes)`),
+        ...(page.flag("IsTruncated") ? ["and more"] : []),
+      ]);
     });
+    return this.send(via, `list ${this.bucket}/${escapeLine(prefix)}`, request, read);
   }
 
   listBuckets(via: NodeId): SimS3Request {
-    return this.read(via, "bucket list", bucketsIn);
+    const read = ifDone(({ body }) => {
+      const buckets = parseXml(body, "ListAllMyBucketsResult").child("Buckets")?.all("Bucket");
+      return listText(buckets?.map((each) => each.required("Name")) ?? []);
+    });
+    return this.send(via, "bucket list", { method: "GET", path: "", headers: LINEARIZABLE }, read);
   }
 
   createBucket(via: NodeId, isPublic: boolean): SimS3Request {
-    const { bucket } = this;
-    return this.request(via, `bucket create ${bucket}`, function* (table) {
-      const named = { by: "", bucket, isPublic, settings: null, lock: null };
-      return commitReply(yield* table.commit({ kind: "create-bucket", ...named }), "200");
-    });
+    const headers = isPublic ? PUBLIC_BUCKET_HEADERS : {};
+    const request = { method: "PUT", path: this.bucket, headers };
+    return this.send(via, `bucket create ${this.bucket}`, request);
   }
 
   deleteBucket(via: NodeId): SimS3Request {
-    const { bucket } = this;
-    return this.request(via, `bucket delete ${bucket}`, function* (table) {
-      const done = yield* table.commit({ kind: "delete-bucket", ...bucketRef(table, bucket) });
-      return commitReply(done, "204");
-    });
+    return this.send(via, `bucket delete ${this.bucket}`, { method: "DELETE", path: this.bucket });
+  }
+
+  /** Sends any request to a node's gateway. */
+  send(via: NodeId, text: string, request: ClientRequest, read?: Reader): SimS3Request {
+    return this.operate(via, text, (table) => this.exchanging(table, request, read));
   }
 
   /** Starts any work on a node. Engine errors become the outcome. */
@@ -341,251 +339,56 @@ export class S3Clients {
     return escapeLine(this.bucket === BUCKET ? key : `${this.bucket}/${key}`);
   }
 
-  private written(write: ObjectWrite, key: string, { stamp }: CommitResult, isOnce = false): void {
-    write.version = versionOf(stamp);
-    this.histories.written(key, stamp, isOnce);
+  private *exchanging(table: S3Node, request: ClientRequest, read?: Reader): Task<S3Reply> {
+    const host = simHostOf(table);
+    const { self } = host;
+    if (!host.isServing) return CONNECTION_REFUSED;
+    this.served.set(self, (this.served.get(self) ?? 0) + 1);
+    const response = yield* exchange(host, request);
+    if (response.chunkId !== null) this.chunkIds.add(response.chunkId);
+    if (response.error === null && host.replica.state.last < versionOf(response))
+      this.broken(`S-own ${self} answered before its replica had the write`);
+    const reply = read?.(response);
+    if (reply !== undefined) return reply;
+    return response.error === null ? String(response.status) : refusalReply(host, response);
   }
 
-  private isUploadReduced({ deps }: S3Node, key: string, upload: number): boolean {
-    const uploadIn = (rows: S3Rows) =>
-      rows.get(rowKeys.upload(bucketOf(rows, this.bucket).id, key, upload), uploadRow);
-    return deps.read(uploadIn)?.isReduced === true;
+  private pathOf(key: string): string {
+    return `${this.bucket}/${key}`;
   }
 
-  /** Sends a linearizable metadata read. `itemsIn` returns null if the key does not exist. */
-  private read(
-    via: NodeId,
-    text: string,
-    itemsIn: (rows: S3Rows) => string[] | null,
-  ): SimS3Request {
-    const answer = ({ deps }: S3Node): Task<S3Reply> => {
-      const items = deps.read(itemsIn)?.join(", ");
-      const reply = items === undefined ? NO_SUCH_KEY : `200 ${escapeLine(items) || "nothing"}`;
-      return until((done) => done(reply));
-    };
-    return this.request(via, text, answer, "linearizable");
+  /** The key's open upload, or one that no node knows. */
+  private uploadOf(key: string): OpenUpload {
+    return this.uploads.get(key) ?? { id: "none", parts: new Map(), isCompletionSent: false };
   }
 
-  /** Sends a request through a node. `mode` is a read's consistency, and null for a write. */
-  private request(
-    via: NodeId,
-    text: string,
-    work: (table: S3Node) => Task<S3Reply>,
-    mode: Consistency | null = null,
-  ): SimS3Request {
-    const { cluster, served } = this;
-    return this.operate(via, text, function* (table) {
-      if (cluster.nodeAt(via)?.isServing === false) return CONNECTION_REFUSED;
-      served.set(via, (served.get(via) ?? 0) + 1);
-      if (!table.deps.isGateOpen())
-        return failedReply(
-          "UNAVAILABLE",
-          `503: ${via} has no leader or is catching up, so it does not serve S3`,
-        );
-      // Nodes here default to local reads, which a write must ignore.
-      yield* awaitFreshness(table.deps, {
-        isRead: mode !== null,
-        mode: mode ?? "local",
-        minVersion: 0,
-      });
-      const { mover } = simHostOf(table).lane;
-      mover.transferCount++;
-      try {
-        return yield* work(table);
-      } finally {
-        mover.transferCount--;
-      }
-    });
+  private broken(invariant: string): void {
+    this.first.violation ??= invariant;
   }
 
-  private *copying(
-    table: S3Node,
-    origin: S3Clients,
-    from: string,
-    key: string,
-    to: number | ObjectWrite,
-  ): Task<S3Reply> {
-    const { deps } = table;
-    const [number, write] = typeof to === "number" ? [to, null] : [null, to];
-    const version = deps.read(
-      (rows) => findVersion(rows, bucketOf(rows, origin.bucket), from, null)?.version,
-    );
-    if (version === undefined) return NO_SUCH_KEY;
-    if (version.encryption !== null) return failedReply("FAILED", `400 the source is ${ENCRYPTED}`);
-    if (number !== null && isInline(version))
-      return failedReply("FAILED", "400 a part cannot share inline data");
-    const [first] = deps.read((rows) => readManifestParts(rows, version)) ?? [];
-    const { etag, size, chunk: id } = number === null ? version : (first ?? version);
-    if (write !== null) write.content = etag;
-    const source = {
-      bucket: origin.bucket,
-      key: from,
-      versionId: null,
-      stamp: version.stamp,
-      isShared: true,
-      keepsTags: true,
-    };
-    const named = {
-      ...bucketRef(table, this.bucket),
-      key,
-      ...NO_ATTRIBUTES,
-      etag,
-      source,
-      isReduced: isReducedBucket(table, this.bucket),
-    };
-    const upload = this.uploads.get(key) ?? 0;
-    const done = yield* table.commit(
-      number === null
-        ? { kind: "put", ...named, chunk: null, ifMatch: null, ifNoneMatch: null }
-        : {
-            kind: "part",
-            ...named,
-            upload,
-            number,
-            chunk: id === null ? null : { id, size, holders: [] },
-          },
-    );
-    if (done.error === "") {
-      origin.histories.copied(from, version.stamp, done.stamp);
-      if (write !== null) this.written(write, key, done);
-    }
-    return commitReply(
-      done,
-      `200 etag ${etag}, committed in Paxos version ${versionOf(done.stamp)}`,
-    );
+  private written(key: string, write: ObjectWrite, response: ClientResponse): string {
+    this.histories.acknowledged(key, write, versionOf(response));
+    return this.committedText(write.content ?? "", response);
   }
 
-  private *store(
-    table: S3Node,
-    size: number,
-    { cut = null, isReduced = false, isLengthKnown = true, inlineBytesMax = 0 }: Sending,
-    command: (etag: string, data: Data) => S3Command,
-    stored: (done: CommitResult) => void,
-  ): Task<S3Reply> {
-    const etag = `w${this.bodies.size + 1}`;
-    const body = nextBytes(prng(this.bodies.size), size);
-    this.bodies.set(etag, cut === null ? body : null);
-    const digests = isAuditedBucket(table, this.bucket)
-      ? [{ size, sha256: auditHash(body) }]
-      : null;
-    const pending = table.beginWrite();
-    try {
-      const inline = size > 0 && size <= inlineBytesMax ? body : null;
-      const sent = body.subarray(0, inline === null ? (cut ?? size) : 0);
-      const chunk =
-        sent.length === 0
-          ? null
-          : yield* writeObjectData(table, pending, sent, sent.length === size, this.chunkIds, {
-              size: isLengthKnown ? size : 0,
-              isReduced,
-            });
-      if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
-      const done = yield* pending.commit(chunk, () =>
-        command(etag, { chunk, shards: chunk?.shards ?? [], inline, digests }),
-      );
-      if (done.error === "") stored(done);
-      if (done.error === "" && table.deps.read(({ version }) => version) < versionOf(done.stamp))
-        this.first.violation ??= `S-own ${table.deps.self} answered before its replica had the write`;
-      return commitReply(
-        done,
-        `200 etag ${etag}, committed in Paxos version ${versionOf(done.stamp)}`,
-      );
-    } finally {
-      pending.close();
-    }
+  private committedText(etag: string, response: ClientResponse): string {
+    return `200 etag ${this.bodies.nameOf(etag)}, committed in Paxos version ${versionOf(response)}`;
   }
 
-  private *completing(
-    table: S3Node,
-    key: string,
-    upload: number,
-    write: ObjectWrite,
-  ): Task<S3Reply> {
-    const { deps } = table;
-    const parts = deps.read((rows) =>
-      Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value)),
-    );
-    if (parts.length === 0) return failedReply("FAILED", "400 no parts");
-    const etag = parts
-      .map((part) => part.etag)
-      .join("+")
-      .slice(0, 64);
-    write.content = etag;
-    this.bodies.set(
-      etag,
-      joinBytes(parts.map((part) => this.bodies.get(part.etag) ?? new Uint8Array())),
-    );
-    const named = {
-      ...bucketRef(table, this.bucket),
-      key,
-      upload,
-      ifMatch: null,
-      ifNoneMatch: null,
-    };
-    const digestOf = ({ size, etag }: S3Part): Digest => ({
-      size,
-      sha256: auditHash(this.bodies.get(etag) ?? ""),
-    });
-    const digests = isAuditedBucket(table, this.bucket) ? parts.map(digestOf) : null;
-    const done = yield* table.commit({
-      kind: "complete",
-      ...named,
-      parts: PartList.of(parts),
-      etag,
-      checksum: null,
-      digests,
-      agreedMs: null,
-    });
-    if (done.error === "") this.written(write, key, done);
-    return commitReply(
-      done,
-      `200 etag ${etag}, committed in Paxos version ${versionOf(done.stamp)}`,
-    );
-  }
-
-  private *getting(table: S3Node, key: string, before: KeyHistory | null): Task<S3Reply> {
-    const { deps } = table;
-    const { version, parts, inline } = deps.read((rows) => {
-      const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
-      return {
-        version,
-        parts: version && readManifestParts(rows, version),
-        inline: version && inlineDataOf(rows, version),
-      };
-    });
-    if (version === undefined) {
-      const now = this.histories.of(key);
-      const mayBeDeleted = before?.isDeleted || now.openDeletes > 0 || now.stamp !== before?.stamp;
-      if (!mayBeDeleted) this.first.violation ??= `S-order ${key} is missing at ${deps.self}`;
-      return NO_SUCH_KEY;
-    }
-    const { etag, stamp, size, encryption } = version;
-    if (stamp < (before?.stamp ?? 0))
-      this.first.violation ??= `S-order ${deps.self} returned ${key} of stamp ${stampText(stamp)}, which was replaced`;
-    const body = this.bodies.get(etag);
-    if (body === null) this.first.violation ??= `S-cut ${key} shows ${etag}, whose client hung up`;
-    // An object that no simulated client wrote may be large, so only its hash is kept.
-    const hasher = new Bun.SHA256().update(inline ?? "");
-    let readBytes = inline?.length ?? 0;
-    try {
-      yield* withMover(table, size, function* (mover) {
-        const spans = chunkSpans(parts ?? [version], 0, size);
-        const reader = mover.openReader(encryption === null ? spans : spans.map(ciphertextSpan));
-        for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next()) {
-          hasher.update(piece);
-          readBytes += piece.length;
-        }
-      });
-    } catch (error) {
-      if (readBytes === 0 || !(error instanceof EngineError)) throw error;
-      return failedReply("UNAVAILABLE", `connection reset after ${readBytes} of ${size} bytes`);
-    }
-    if (encryption !== null) return `200 etag ${etag}, ${size} bytes, ${ENCRYPTED}`;
-    const hash = hasher.digest("hex");
-    if (body === undefined)
-      return `200 etag ${etag}, ${size} bytes with SHA-256 ${hash.slice(0, 16)}…`;
-    if (body !== null && hash !== Bun.SHA256.hash(body, "hex"))
-      this.first.violation ??= `S-bytes ${deps.self} returned other bytes than ${etag} of ${key}`;
-    return `200 etag ${etag}, ${size} bytes`;
+  private checkedBody(via: NodeId, key: string, etag: string, response: ClientResponse): S3Reply {
+    const { body, headers, isReset } = response;
+    const known = this.bodies.get(etag);
+    if (known?.isCut) this.broken(`S-cut ${key} shows ${known.name}, whose client hung up`);
+    const size = headers["content-length"] ?? body.length;
+    if (isReset)
+      return failedReply("UNAVAILABLE", `connection reset after ${body.length} of ${size} bytes`);
+    if (known === undefined)
+      return `200 etag ${etag}, ${size} bytes with SHA-256 ${Bun.SHA256.hash(body, "hex").slice(0, 16)}…`;
+    if (!Bun.deepEquals(body, known.data))
+      this.broken(`S-bytes ${via} returned other bytes than ${known.name} of ${key}`);
+    return `200 etag ${known.name}, ${size} bytes`;
   }
 }
+
+const listText = (items: readonly string[]): string =>
+  `200 ${escapeLine(items.join(", ")) || "nothing"}`;

@@ -1,6 +1,6 @@
 /**
- * A simulated S3 cluster with one bucket, `docs`: the data path as a layer on each node of a Paxos
- * cluster. HTTP and signatures are not part of it.
+ * A simulated S3 cluster with one bucket, `docs`: the gateway and the data path, as a layer on each
+ * node of a Paxos cluster.
  */
 
 import { EngineError, unlessFailed } from "../../base/errors.ts";
@@ -11,7 +11,7 @@ import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.
 import { decodeDated } from "../../s3/metadata/dated.ts";
 import { FLOOR_S3_FORMAT, FORMAT_KEY } from "../../s3/metadata/format.ts";
 import { isFileListed, type Layout } from "../../s3/metadata/layout.ts";
-import type { S3Rows } from "../../s3/metadata/rows.ts";
+import { NO_VALUE, type S3Rows } from "../../s3/metadata/rows.ts";
 import {
   type Bucket,
   bucketRow,
@@ -53,6 +53,7 @@ export class S3Cluster {
   private readonly nodes = new Map<NodeId, SimS3Host>();
   /** The file `cluster.secret` of each node that has one. */
   readonly secretFiles = new Map<NodeId, Uint8Array>();
+  private runCount = 0;
   private audit: AuditHooks | null = null;
   /** The delay of a message between a node's main thread and its worker thread. Seed runs randomise it. */
   laneDelayMs = (): number => 0;
@@ -66,6 +67,9 @@ export class S3Cluster {
     this.settings = { ...DEFAULT_SETTINGS, inlineBytes: 0, ...settings };
     this.paxos = paxos;
     paxos.foundingOps.push({ op: "put", key: FORMAT_KEY, value: Uint8Array.of(FLOOR_S3_FORMAT) });
+    // No bucket is from an earlier release, and a client's request may ask for the reduced class.
+    for (const key of [rowKeys.aclsSettled(), rowKeys.reducedAllowed()])
+      paxos.foundingOps.push({ op: "put", key, value: NO_VALUE });
     if (coding !== undefined) {
       const value = codingRow.encode({ ...coding, blockBytes: this.settings.blockBytes });
       paxos.foundingOps.push({ op: "put", key: rowKeys.coding(), value });
@@ -77,6 +81,7 @@ export class S3Cluster {
         ...host,
         settings: this.settings,
         replica,
+        run: ++this.runCount,
         laneDelayMs: () => this.laneDelayMs(),
         snapBetweenSteps: () => this.snapOf(host.self),
       });
@@ -106,6 +111,7 @@ export class S3Cluster {
     if (runFor(world, READY_MS, () => ids.every(isKnown)) !== "met")
       throw new EngineError("FAILED", "the simulated cluster did not start");
     runFor(world, QUIET_MS);
+    for (const id of ids) this.nodeAt(id)?.gateway.real.markReady();
   }
 
   /** The files of a chunk that are intact on some disk. */

@@ -2,7 +2,6 @@
  * The fields that the S3 commands of simulated clients share, and what those need to know of a bucket.
  */
 
-import { auditOf } from "../../s3/metadata/audit/trail.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { keyParts, prefixes } from "../../s3/metadata/schema.ts";
 import type { S3Node } from "../../s3/service/node.ts";
@@ -31,12 +30,6 @@ export const EMPTY_OBJECT = {
   ifMatch: null,
   ifNoneMatch: null,
 } as const;
-
-export const isAuditedBucket = ({ deps }: S3Node, bucket: string): boolean =>
-  deps.read((rows) => auditOf(rows, bucketOf(rows, bucket).id)) !== null;
-
-export const isReducedBucket = ({ deps }: S3Node, bucket: string): boolean =>
-  deps.read((rows) => bucketOf(rows, bucket)).isReduced;
 
 export const bucketsIn = (rows: S3Rows): string[] =>
   Array.from(rows.scan(prefixes.bucket), ({ key }) => keyParts.name(key));

@@ -1,28 +1,28 @@
 /**
- * What the simulated clients know of each key of a bucket, and the invariants that follow from the
- * acknowledged writes alone:
+ * What the simulated clients know of each key of a bucket, and the invariants that follow from their
+ * responses alone:
+ *   S-order   a GET sees every write that was acknowledged before it began, or a later one
  *   S-copy    no write to its source lies between the version that a copy read and the copy
  *   S-once    a key that is only written with If-None-Match, and never deleted, has one winner
  */
 import type { KeyWrite } from "../world/write-fates.ts";
 import type { SimS3Request } from "./replies.ts";
 
-export type ObjectWrite = Pick<KeyWrite, "content" | "version"> & { request: SimS3Request | null };
+export type ObjectWrite = Pick<KeyWrite, "content" | "version"> & {
+  request: SimS3Request | null;
+  /** Whether the content is only a guess, as that of a copy is until its response. */
+  isGuess: boolean;
+};
 
 export type KeyHistory = {
-  /** The commit stamp (position in the write order) of the key's newest acknowledged write or delete. */
-  stamp: number;
-  isDeleted: boolean;
-  /** Deletes that were sent and not acknowledged. They may take effect at any time. */
-  openDeletes: number;
+  /** The Paxos version of the key's newest acknowledged write or delete, or 0. */
+  version: number;
   /** Whether the key got any write other than a PUT with If-None-Match. */
   isMixed: boolean;
   winners: number;
-  /** The stamps of all acknowledged writes and deletes. */
-  readonly stamps: number[];
   /** Every write and delete that was sent, oldest first. */
   readonly writes: ObjectWrite[];
-  /** For each copy from this key, the commit stamps of the source version and of the copy. */
+  /** For each copy from this key, the Paxos version that it read, and its own. */
   readonly copies: (readonly [number, number])[];
 };
 
@@ -36,47 +36,55 @@ export class KeyHistories {
   }
 
   of(key: string): KeyHistory {
-    const empty = {
-      stamp: 0,
-      isDeleted: true,
-      openDeletes: 0,
-      isMixed: false,
-      winners: 0,
-      stamps: [],
-      writes: [],
-      copies: [],
-    };
-    const history = this.byKey.get(key) ?? empty;
-    this.byKey.set(key, history);
-    return history;
+    const empty = { version: 0, isMixed: false, winners: 0, writes: [], copies: [] };
+    return this.byKey.getOrInsert(key, empty);
   }
 
-  /** Records that a write is sent. Its sender fills in what it learns later. */
-  sent(key: string, content?: null): ObjectWrite {
-    const write = { content, version: null, request: null };
-    this.of(key).writes.push(write);
+  /** The ETag of the key's newest acknowledged write. It is null after a delete. */
+  contentOf(key: string): ObjectWrite["content"] {
+    const history = this.byKey.get(key);
+    return history?.writes.findLast(({ version }) => version === history.version)?.content;
+  }
+
+  /** Records that a write is sent. `isOnce` says that it has If-None-Match. */
+  sent(key: string, content: ObjectWrite["content"], isOnce = false): ObjectWrite {
+    const history = this.of(key);
+    const write = { content, version: null, request: null, isGuess: false };
+    history.isMixed ||= !isOnce;
+    history.writes.push(write);
     return write;
   }
 
-  /** Records an acknowledged write. `isOnce` says that it had If-None-Match. */
-  written(key: string, stamp: number, isOnce: boolean): void {
+  acknowledged(key: string, write: ObjectWrite, version: number): void {
     const history = this.of(key);
-    if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: false });
-    history.stamps.push(stamp);
+    write.version = version;
+    history.version = Math.max(history.version, version);
     this.checkCopies(key);
-    if (isOnce && ++history.winners > 1 && !history.isMixed)
+    if (!history.isMixed && ++history.winners > 1)
       this.checker.violation ??= `S-once two conditional writers of ${key} succeeded`;
   }
 
-  /** Records an acknowledged copy of the key's version with the stamp `readStamp`. */
-  copied(key: string, readStamp: number, copyStamp: number): void {
-    this.of(key).copies.push([readStamp, copyStamp]);
+  /** Records an acknowledged copy from the key. */
+  copied(key: string, readVersion: number, ownVersion: number): void {
+    this.of(key).copies.push([readVersion, ownVersion]);
     this.checkCopies(key);
   }
 
+  /** Whether a read that began when the key had `version` must no longer find this ETag, or null for no object. */
+  isReplaced(key: string, content: string | null, version: number): boolean {
+    const fitting = this.of(key).writes.filter(
+      (write) => write.content === content || (write.isGuess && content !== null),
+    );
+    // An object may also come from a write that no simulated client sent.
+    if (version === 0 || (content !== null && fitting.length === 0)) return false;
+    return fitting.every((write) => write.version !== null && write.version < version);
+  }
+
   private checkCopies(key: string): void {
-    const { stamps, copies } = this.of(key);
-    if (copies.some(([read, own]) => stamps.some((stamp) => read < stamp && stamp < own)))
+    const { writes, copies } = this.of(key);
+    const isOvertaken = ([read, own]: readonly [number, number]): boolean =>
+      writes.some(({ version }) => version !== null && read < version && version < own);
+    if (copies.some(isOvertaken))
       this.checker.violation ??= `S-copy a replaced version of ${key} was copied`;
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The S3 data path of one simulated node, on a simulated host. A request to the node's own chunk store
+ * The S3 service of one simulated node, on a simulated host. A request to the node's own chunk store
  * is a message to itself.
  */
 
@@ -13,6 +13,7 @@ import { Pipe, type PipeMessage } from "../../host/pipe.ts";
 import type { CursorStore } from "../../host/saved-cursor.ts";
 import { Future, type Task, TaskScope } from "../../host/task.ts";
 import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster/cluster-map.ts";
+import type { LargeRead } from "../../paxos/services/large-read.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
   type ChunkDiskInfo,
@@ -30,9 +31,12 @@ import {
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import { S3Node } from "../../s3/service/node.ts";
 import { LAST_KEY } from "../../store/keys.ts";
+import { treeSnapshot } from "../../store/memory.ts";
 import type { Space } from "../../store/os/file-system.ts";
+import { emptyTree } from "../../store/tree.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
+import { SimGateway } from "./gateway.ts";
 
 /** Work that a client or an operator starts on a node. It is never sent over a link. */
 export type SimS3Job = { readonly kind: "job"; readonly run: (table: S3Node) => Task };
@@ -51,6 +55,8 @@ type NodeOptions = SimHostOptions<NodeRequest> & {
   readonly settings: S3Settings;
   /** The node's Paxos replica, which is part of the core `inner`. */
   readonly replica: Replica;
+  /** The number of this start among those of all nodes. */
+  readonly run: number;
   /** How long the next message between the main thread and the worker thread takes. */
   laneDelayMs(): number;
   /** A snapshot of the node's disk, for status reports that run outside a step. */
@@ -60,6 +66,7 @@ type NodeOptions = SimHostOptions<NodeRequest> & {
 export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   readonly settings: S3Settings;
   readonly table: S3Node;
+  readonly gateway: SimGateway;
   /** The node's only lane (worker thread), which shares this host. */
   readonly lane: ChunkLane;
   readonly number = 0;
@@ -83,7 +90,7 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   diskChanges = (): number => 0;
   private readonly tasks = new TaskScope();
 
-  constructor({ settings, replica, laneDelayMs, snapBetweenSteps, ...options }: NodeOptions) {
+  constructor({ settings, replica, laneDelayMs, snapBetweenSteps, run, ...options }: NodeOptions) {
     super("table", {
       ...options,
       members: () => allMembers(replica.state.map).map(({ id }) => id),
@@ -105,6 +112,7 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
     this.smallBytesMax = this.small.bytesMax;
     this.lane = new ChunkLane(this, toMain);
     this.table = new S3Node(this, [{ pipe: toLane, traffic: this.traffic }]);
+    this.gateway = new SimGateway(this, run);
     toLane.serve<MainChunkCalls>({
       ...this.table.mover.router,
       answerWithoutFiles: (body) => this.table.store.answerWithoutFiles(body),
@@ -169,13 +177,25 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   }
 
   /** Runs a job on the worker thread, with a message delay on the way there and on the way back. */
-  *inLane<T>(job: (lane: ChunkLane) => Task<T>): Task<T> {
+  *inLane<T>(job: Task<T>): Task<T> {
     yield* this.hop();
     try {
-      return yield* job(this.lane);
+      return yield* job;
     } finally {
       yield* this.hop();
     }
+  }
+
+  /** Runs a large read at once on the newest rows, and returns its result as a worker thread would. */
+  *readLarge<Ask, Result>(read: LargeRead<Ask, Result>, ask: Ask): Task<Result> {
+    const { state } = this.replica;
+    const view = viewAt({ state, snap: this.newestSnap() }, state.last);
+    const stored = treeSnapshot(emptyTree, "a snapshot that only dumps read");
+    const steps = read.run({ view, version: state.last, stored, memory: new Map() }, ask);
+    let step = steps.next();
+    while (step.done !== true) step = steps.next();
+    yield* this.hop();
+    return step.value;
   }
 
   private newestSnap(): Snapshot {
@@ -226,6 +246,8 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
     return true;
   }
 }
+
+export const simHostOf = ({ deps }: S3Node): SimS3Host => deps as SimS3Host;
 
 export const smallKeysIn = (
   snap: Snapshot,

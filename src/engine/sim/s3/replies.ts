@@ -2,8 +2,12 @@
  * The responses that a simulated S3 client gets: a line for people, and the error code of a request
  * that failed.
  */
-import type { EngineError, ErrorCode } from "../../base/errors.ts";
+
+import { type EngineError, type ErrorCode, errorCodeOf } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import type { CommitResult } from "../../s3/metadata/service.ts";
+import { CAUSE_HEADER, leaderError } from "../../s3/protocol/errors.ts";
+import type { ResponseHead } from "../../s3/protocol/plans.ts";
 import type { ClientCall } from "../world/process.ts";
 import type { VerbFailure } from "../world/trace.ts";
 
@@ -17,24 +21,42 @@ export type SimS3Request = {
   outcome: S3Reply | null;
 };
 
-const REFUSALS: Readonly<Record<string, readonly [status: number, code: ErrorCode]>> = {
-  ConditionalRequestConflict: [409, "S3_CONFLICT"],
-  PreconditionFailed: [412, "S3_CONFLICT"],
-  NoSuchUpload: [404, "NOT_FOUND"],
-  AuditBegan: [503, "UNAVAILABLE"],
-  BucketAlreadyOwnedByYou: [409, "S3_CONFLICT"],
-  BucketNotEmpty: [409, "S3_CONFLICT"],
+const CODE_OF_STATUS: Readonly<Record<number, ErrorCode>> = {
+  403: "NOT_ALLOWED",
+  404: "NOT_FOUND",
+  409: "S3_CONFLICT",
+  412: "S3_CONFLICT",
+  503: "UNAVAILABLE",
 };
 
 export const failedReply = (code: ErrorCode, message: string): VerbFailure => ({ code, message });
 /** The fields of the reply to an audit that must wait for records to reach the log. */
 export const AUDIT_LAGGING = { code: "NOT_READY", isLagging: true } as const;
-export const NO_SUCH_KEY = failedReply("NOT_FOUND", "404 NoSuchKey");
 export const CONNECTION_REFUSED = failedReply("UNAVAILABLE", "connection refused");
 
 export function commitReply({ error }: Pick<CommitResult, "error">, text: string): S3Reply {
-  const [status, code] = REFUSALS[error] ?? [400, "FAILED"];
-  return error === "" ? text : failedReply(code, `${status} ${error}`);
+  if (error === "") return text;
+  const { status } = leaderError(error);
+  return failedReply(CODE_OF_STATUS[status] ?? "FAILED", `${status} ${error}`);
+}
+
+/** The reply for a gateway's error. It shows Cairn's own code if the node could not carry out the request. */
+export function refusalReply(
+  gateway: { readonly self: NodeId; isGateOpen(): boolean },
+  { status, headers, error }: ResponseHead & { readonly error: string | null },
+): VerbFailure {
+  const cause = headers[CAUSE_HEADER];
+  // Only a real cluster's data can be sealed with a secret that the gateway lacks.
+  if (cause === "BAD_CONFIG")
+    return failedReply(cause, `${status}: the object is encrypted, and a world has no key`);
+  if (cause !== undefined) return failedReply(errorCodeOf(cause), `${status} ${cause}`);
+  const code = CODE_OF_STATUS[status] ?? "FAILED";
+  if (status === 503 && !gateway.isGateOpen())
+    return failedReply(
+      code,
+      `503: ${gateway.self} has no leader or is catching up, so it does not serve S3`,
+    );
+  return failedReply(code, `${status} ${error}`);
 }
 
 export function errorToReply({ code, row, message }: EngineError): VerbFailure {

@@ -194,7 +194,7 @@ class Actions {
     if (step === 0) clients.begin(id, key);
     else if (step === 1) clients.abort(id, key);
     else if (step === 2)
-      clients.copy(id, pickRandom(rng, S3_SEED_KEYS), key, 1 + nextBelow(rng, 2));
+      clients.copyPart(id, pickRandom(rng, S3_SEED_KEYS), key, 1 + nextBelow(rng, 2));
     else clients.part(id, key, 1 + nextBelow(rng, 2), size);
     if (step >= 6) clients.complete(pickRandom(rng, cluster.ids), key);
     if (step === 1 || step >= 6) clients.uploads.delete(key);

@@ -29,7 +29,7 @@ export type SentPut = {
   readonly bucket: string;
   readonly key: string;
   readonly gateway: NodeId;
-  /** What its gateway tried to commit, and when, or null before that. */
+  /** Where its data went, and when it was acknowledged, or null before that. */
   commit: (Layout & { readonly atMs: number }) | null;
 };
 

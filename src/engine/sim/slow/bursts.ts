@@ -71,7 +71,7 @@ function sendUploads({ s3: { clients } }: SlowCluster, via: NodeId): PollWrite[]
     const key = `large/${at}`;
     const request = clients.put(via, key, UPLOAD_BYTES);
     return () =>
-      stateOf(outcomeText(request) !== null, (clients.histories.byKey.get(key)?.stamp ?? 0) > 0);
+      stateOf(outcomeText(request) !== null, (clients.histories.byKey.get(key)?.version ?? 0) > 0);
   });
 }
 

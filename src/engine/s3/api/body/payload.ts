@@ -38,7 +38,7 @@ export type BodySource = {
   /** The length of the data, or null if it was not announced. */
   readonly length: number | null;
   /** Describes the source for a worker thread to read. Null if the data is small: the caller then uses `pipe`. */
-  plan(): SourcePlan | null;
+  plan(smallBytesMax: number): SourcePlan | null;
   pipe(sink: Sink, algorithm: Algorithm): Task<BodyDigests>;
 };
 
@@ -113,9 +113,11 @@ export class Payload implements BodySource {
     this.expected = given?.value ?? null;
   }
 
-  plan(): SourcePlan | null {
+  plan(smallBytesMax: number): SourcePlan | null {
     const { length, request, options } = this;
-    return isSmallBody(length) ? null : { kind: "body", headers: request.headers, options };
+    return isSmallBody(length, smallBytesMax)
+      ? null
+      : { kind: "body", headers: request.headers, options };
   }
 
   *pipe(sink: Sink, algorithm: Algorithm): Task<BodyDigests> {

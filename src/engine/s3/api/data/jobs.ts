@@ -3,7 +3,7 @@
  * described by plain data, so none of an object's bytes pass through the main thread.
  */
 import { joinBytes } from "../../../base/bytes.ts";
-import { forEachTask, immediateTask, type Task, taskOf } from "../../../host/task.ts";
+import { type Future, forEachTask, immediateTask, type Task } from "../../../host/task.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
@@ -31,7 +31,7 @@ const SHORT_UPLOAD_COPIES = 3;
 /** The client of an upload, in the thread that has its connection. */
 export type UploadClient = Pick<S3Request, "isGone"> & {
   /** Reads like a request does, but begins at once, so that `isAwaited` is known. */
-  read(offset: number): Promise<Uint8Array | null>;
+  startRead(offset: number): Future<Uint8Array | null>;
   /** The length of the body with any framing, or null if it was not announced. */
   readonly bodyBytes: number | null;
   /** The bytes that have arrived and are not read yet. */
@@ -116,9 +116,9 @@ function readerInTurns(
   let piece: Uint8Array | null = null;
   return function* (offset) {
     if (piece !== null) client.recycle(piece);
-    const reading = client.read(offset);
+    const reading = client.startRead(offset);
     if (client.isAwaited) budget.awaitClient(transfer);
-    piece = yield* taskOf(reading);
+    piece = yield* reading;
     const bytes = piece?.length ?? 0;
     yield* takeTurn(budget, transfer, client, bytes, bytes + client.unreadBytes);
     return piece;

@@ -85,7 +85,7 @@ export function* storeData(
   const length = source.length ?? 0;
   const expected = { size: dataKey === null ? length : sealedSizeOf(length), isReduced };
   const open = (): Task<NewChunk> => pending.open(expected);
-  const job = source.plan();
+  const job = source.plan(services.sizes.smallBodyBytes);
   const intake = new BodyIngest(services, plan, open);
   const end = transfers.begin();
   let release: ReleaseSlot | null = null;
@@ -165,7 +165,10 @@ export function prepareChunksRead(
   key: Uint8Array | null,
 ): ObjectRead {
   const plan = planRead(pieces, from, to, key);
-  return { plan: isSmallRead(plan) ? null : plan, open: () => openDataStream(services, plan) };
+  return {
+    plan: isSmallRead(plan, services.sizes.smallBodyBytes) ? null : plan,
+    open: () => openDataStream(services, plan),
+  };
 }
 
 /** Returns a GET response's body: the bytes of a small read, or else a plan for a worker thread to stream. */

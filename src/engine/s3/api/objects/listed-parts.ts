@@ -28,8 +28,6 @@ import { mapInSlices, requiredField, yieldToLoop } from "../body/long-lists.ts";
 import type { S3Call } from "../call.ts";
 import { unquoteEtag } from "./attributes.ts";
 
-const PART_BYTES_MIN = 5 * 1_024 * 1_024;
-
 /** Reads an upload's parts, but not atomically. The leader checks that the chosen ones are still there. */
 export function* uploadedParts({ services }: S3Call, upload: number): Task<S3Part[]> {
   const parts: S3Part[] = [];
@@ -58,7 +56,7 @@ export function* matchListedParts(
   const parts = yield* mapInSlices(call, numbered, (slice) =>
     slice.map(({ xml, number }) => checkedPart(xml, stored.get(number))),
   );
-  if (parts.slice(0, -1).some(({ size }) => size < PART_BYTES_MIN))
+  if (parts.slice(0, -1).some(({ size }) => size < call.services.sizes.partBytesMin))
     throw new S3Error("EntityTooSmall");
   return parts;
 }
