@@ -162,7 +162,10 @@ function parseExport(zip: Uint8Array, info: Uint8Array): { exported: MinioExport
   }
 }
 
-/** Reads the deflated text files of a ZIP archive, by its central directory. */
+/**
+ * Reads the deflated text files of a ZIP archive, by its central directory. `Bun.Archive` takes no limit,
+ * and would unpack a thousand times the archive's size into memory.
+ */
 function unzip(zip: Uint8Array): Map<string, string> {
   const view = new DataView(zip.buffer, zip.byteOffset, zip.byteLength);
   const [u16, u32] = [
