@@ -37,7 +37,7 @@ const base =
     ? await baseOf(ROOT, memory.checkedCommit)
     : ((await commitOf(ROOT, values.since)) ?? refuse(`git knows no commit ${values.since}`));
 const paths = await changedPaths();
-// The deliberate bugs are chosen by this change too, and not by all since the last release.
+// The deliberate bugs are chosen by this change too, and not by the commits of the last hours.
 if (base !== null) process.env["MUTANTS_SINCE"] = base;
 
 const recorded = recordedTimes();

@@ -1,6 +1,8 @@
 /** Which files a developer has changed, by git's account. */
 
 const MAIN_BRANCHES = ["origin/main", "main"];
+/** A landing has the commits of up to this long. */
+const LANDING_SECONDS = 3 * 3_600;
 
 async function git(root: string, ...words: string[]): Promise<string | null> {
   const { exitCode, stdout } = await Bun.$`git ${words}`.cwd(root).quiet().nothrow();
@@ -24,6 +26,18 @@ export async function baseOf(root: string, checked: string | undefined): Promise
   const base = mains.length === 0 ? head : await git(root, "merge-base", "HEAD", ...mains);
   if (base !== null && base !== head) return base;
   return (checked === undefined ? null : await commitOf(root, checked)) ?? base;
+}
+
+/**
+ * The commit that a landing is taken to begin at. CI's clone has the landing on its main branch, and no
+ * remote, so this is the newest ancestor that was committed over three hours before HEAD. It is null if
+ * the history does not reach that far.
+ */
+export async function landingBaseOf(root: string): Promise<string | null> {
+  const headSeconds = await git(root, "log", "-1", "--format=%ct");
+  if (headSeconds === null) return null;
+  const before = `--min-age=${Number(headSeconds) - LANDING_SECONDS - 1}`;
+  return (await git(root, "rev-list", "-1", "--first-parent", before, "HEAD")) || null;
 }
 
 /** The files that are new, gone or different since the commit, whether committed or not. */

@@ -1,14 +1,20 @@
 /**
- * Chooses the deliberate bugs that CI runs: those whose source or test has changed since the last
- * release. The campaign tier runs all of them.
+ * Chooses the deliberate bugs that CI runs: those that the landing's change may affect, as far as a
+ * budget of CPU time goes. The choice depends only on the commit. The campaign tier runs all of them.
  */
-import { mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, relative } from "node:path";
-import { LAST_RELEASE } from "../../scripts/last-release.ts";
+import { landingBaseOf, pathsChangedSince } from "../../scripts/check/change.ts";
 import { mutants } from "./all.ts";
 import { ROOT, testPathOf } from "./files.ts";
 import { changesOf, type Mutant } from "./mutant.ts";
+import { type Catch, recordedSeeds } from "./recorded.ts";
+
+/** The CPU time for the chosen bugs of both kinds together. */
+export const BUDGET_SECONDS = 400;
+/** The usual CPU time of a bug's test, and of one seed. */
+const [TEST_SECONDS, SEED_SECONDS] = [0.3, 0.5];
 
 /** The folders below `src/engine/sim` with the seeds and checkers of each area, which are the test of its bugs. */
 const SIMULATOR_FOLDERS: Readonly<Record<string, readonly string[]>> = {
@@ -33,22 +39,26 @@ const SIMULATOR_FOLDERS: Readonly<Record<string, readonly string[]>> = {
   slow: ["slow"],
 };
 
-export type ReleaseChanges = {
-  /** The files that are new or differ from the release, relative to the repository. */
+export type Changes = {
+  /** The files whose code is new or different, relative to the repository. */
   readonly paths: readonly string[];
-  /** The release's own table of bugs. */
-  readonly releasedBugs: readonly Mutant[];
+  /** The table of bugs before the change. */
+  readonly earlierBugs: readonly Mutant[];
 };
 
-/** The bugs for the ci tier. `MUTANTS=PART` chooses by name instead, and `MUTANTS_SINCE` names another commit. */
+/** The bugs for the ci tier. `MUTANTS=PART` chooses by name instead, and `MUTANTS_SINCE` names where the change began. */
 export async function chosenMutants(): Promise<readonly Mutant[]> {
   const part = process.env["MUTANTS"];
   if (part !== undefined) return mutantsNamed(part);
-  const commit = process.env["MUTANTS_SINCE"] ?? LAST_RELEASE;
-  const changes = await changesSince(commit, ROOT);
-  if (changes === null)
-    process.stderr.write(`note: git cannot read commit ${commit}, so every bug runs\n`);
-  return affectedBy(changes, mutants);
+  const commit = process.env["MUTANTS_SINCE"] ?? (await landingBaseOf(ROOT));
+  const changes = commit === null ? null : await changesSince(commit, ROOT);
+  const groups = affectedBy(changes, mutants);
+  const chosen = withinBudget(groups, recordedSeeds());
+  const change = changes === null ? "an unknown change" : `the change since ${commit?.slice(0, 9)}`;
+  process.stderr.write(
+    `note: ${change} may affect ${groups.flat().length} bugs, of which the budget allows ${chosen.length}\n`,
+  );
+  return chosen;
 }
 
 function mutantsNamed(part: string): Mutant[] {
@@ -57,46 +67,92 @@ function mutantsNamed(part: string): Mutant[] {
   return named;
 }
 
-/** The bugs that these changes affect. If the changes are unknown, that is every bug. */
-export function affectedBy(changes: ReleaseChanges | null, bugs: readonly Mutant[]): Mutant[] {
-  if (changes === null) return [...bugs];
-  const released = new Map(changes.releasedBugs.map((bug) => [bug.name, bug]));
+/**
+ * The bugs that these changes may affect, in groups of which the likeliest comes first: the new and
+ * edited bugs, those whose source or test has changed, and those whose simulator has. If the changes are
+ * unknown, every bug is in one group.
+ */
+export function affectedBy(changes: Changes | null, bugs: readonly Mutant[]): Mutant[][] {
+  if (changes === null) return [[...bugs]];
+  const earlier = new Map(changes.earlierBugs.map((bug) => [bug.name, withoutFiles(bug)]));
   const hasChanged = (prefix: string): boolean =>
     changes.paths.some((path) => path.startsWith(prefix));
-  return bugs.filter(
-    (bug) => !Bun.deepEquals(bug, released.get(bug.name)) || dependenciesOf(bug).some(hasChanged),
-  );
+  const reasons = [
+    (bug: Mutant) => !Bun.deepEquals(withoutFiles(bug), earlier.get(bug.name)),
+    (bug: Mutant) => filesOf(bug).some(hasChanged),
+    (bug: Mutant) => simulatorOf(bug).some(hasChanged),
+  ];
+  const byReason = Map.groupBy(bugs, (bug) => reasons.find((applies) => applies(bug)));
+  return reasons.map((reason) => byReason.get(reason) ?? []);
 }
 
-/** The files that the bug edits, and the file or the folders of its test. */
-function dependenciesOf(bug: Mutant): string[] {
-  const paths = changesOf(bug).map(({ path }) => relative(ROOT, path));
-  if (bug.test !== undefined) paths.push(relative(ROOT, testPathOf(bug.test)));
-  if (bug.area === undefined) return paths;
-  const folders = SIMULATOR_FOLDERS[bug.area];
-  if (folders === undefined)
-    throw new Error(`${bug.name}: SIMULATOR_FOLDERS lacks the area ${bug.area}`);
-  return [...paths, ...folders.map((folder) => `src/engine/sim/${folder}/`)];
+/** A bug stays the same when its file moves. */
+const withoutFiles = (bug: Mutant): object => ({
+  ...bug,
+  edits: bug.edits.map((edit) => edit.slice(-2)),
+});
+
+function filesOf(bug: Mutant): string[] {
+  const edited = changesOf(bug).map(({ path }) => path);
+  const tests = bug.test === undefined ? [] : [testPathOf(bug.test)];
+  return [...edited, ...tests].map((path) => relative(ROOT, path));
+}
+
+function simulatorOf({ name, area }: Mutant): string[] {
+  const folders = area === undefined ? [] : SIMULATOR_FOLDERS[area];
+  if (folders === undefined) throw new Error(`${name}: SIMULATOR_FOLDERS lacks the area ${area}`);
+  return folders.map((folder) => `src/engine/sim/${folder}/`);
 }
 
 /**
- * How the tree in `root` differs from a commit, or null if git cannot read that commit, as in a
- * shallow clone. A file that has only moved counts as unchanged.
+ * Takes the groups in order, and the cheapest bugs of each first. A change of the traces makes a bug's
+ * seeds run again from 1, and its recorded seed says how many that took the last time.
  */
-export async function changesSince(commit: string, root: string): Promise<ReleaseChanges | null> {
-  const archive = await Bun.$`git archive ${commit} test/mutants`.cwd(root).quiet().nothrow();
+export function withinBudget(
+  groups: readonly (readonly Mutant[])[],
+  recorded: ReadonlyMap<string, Catch>,
+): Mutant[] {
+  const secondsOf = ({ name, area, test }: Mutant): number =>
+    (test === undefined ? 0 : TEST_SECONDS) +
+    (area === undefined ? 0 : SEED_SECONDS * (1 + (recorded.get(name)?.seed ?? 1)));
+  const chosen: Mutant[] = [];
+  let leftSeconds = BUDGET_SECONDS;
+  for (const group of groups)
+    for (const bug of group.toSorted((a, b) => secondsOf(a) - secondsOf(b))) {
+      if (secondsOf(bug) > leftSeconds) break;
+      leftSeconds -= secondsOf(bug);
+      chosen.push(bug);
+    }
+  return chosen;
+}
+
+/**
+ * How the tree in `root` differs from a commit, or null if git cannot read that commit. A file counts as
+ * unchanged if it has only moved, or differs only in its imports, types and comments.
+ */
+export async function changesSince(commit: string, root: string): Promise<Changes | null> {
+  const archive = await Bun.$`git archive ${commit} src test`.cwd(root).quiet().nothrow();
   if (archive.exitCode !== 0) return null;
-  const diff = await Bun.$`git diff -z --name-only -M100% --diff-filter=r ${commit}`
-    .cwd(root)
-    .text();
-  const untracked = await Bun.$`git ls-files -z --others --exclude-standard`.cwd(root).text();
-  const paths = `${diff}${untracked}`.split("\0").filter((path) => path !== "");
-  const folder = mkdtempSync(join(tmpdir(), "cairn-released-bugs-"));
+  const folder = mkdtempSync(join(tmpdir(), "cairn-earlier-bugs-"));
   try {
     await Bun.$`tar -x -C ${folder} < ${archive.stdout}`;
+    const touched = (await pathsChangedSince(root, commit)).filter((path) => path.endsWith(".ts"));
+    const earlierCode = new Set(touched.map((path) => codeAt(join(folder, path))));
+    const paths = touched.filter((path) => {
+      const code = codeAt(join(root, path));
+      return code !== null && !earlierCode.has(code);
+    });
     const table: { mutants: readonly Mutant[] } = await import(join(folder, "test/mutants/all.ts"));
-    return { paths, releasedBugs: table.mutants };
+    return { paths, earlierBugs: table.mutants };
   } finally {
     rmSync(folder, { recursive: true });
   }
+}
+
+const transpiler = new Bun.Transpiler({ loader: "ts", target: "bun" });
+
+/** What a file does when it runs, or null if it does not exist. */
+function codeAt(path: string): string | null {
+  if (!existsSync(path)) return null;
+  return transpiler.transformSync(readFileSync(path, "utf8")).replaceAll(/^import [^;]*;\n/gm, "");
 }

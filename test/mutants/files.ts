@@ -5,7 +5,7 @@ import { join } from "node:path";
 export const ROOT = join(import.meta.dir, "..", "..");
 export const ENGINE = join(ROOT, "src", "engine");
 
-/** The campaign tier is left out, because CI must catch every bug. */
+/** The campaign tier is left out, because CI must be able to catch any bug. */
 const TEST_SUFFIXES = [".test.ts", ".long.test.ts", ".ci.test.ts"];
 
 let pathsByWord: Map<string, Set<string>> | undefined;

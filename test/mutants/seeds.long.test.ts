@@ -1,4 +1,4 @@
-/** Seeds catch the deliberate bugs that have changed since the last release. */
+/** Seeds catch the deliberate bugs that the landing may affect. */
 import { onlyComputes } from "../only-computes.ts";
 import { testSeededBugs } from "./by-seeds.ts";
 import { chosenMutants } from "./changed.ts";
