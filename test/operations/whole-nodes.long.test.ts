@@ -43,7 +43,7 @@ test("a cluster is not called healthy before a chunk has all its copies", () => 
 
 test("a reservation outlasts the boot number that S3 takes on the drained node", () => {
   const { sim, type } = session("world node; crash b; start b; run 3s; node drain b");
-  const bootOfS3 = () => sim.s3.cluster.nodeAt(nodeId("b"))?.table.sessions.bootNumber;
+  const bootOfS3 = () => sim.s3.cluster.nodeAt(nodeId("b"))?.table.chunkIds.bootNumber;
   expect(bootOfS3()).toBeNull();
   type("s3 put 2500 docs/x --node b; run 2s");
   expect(bootOfS3()).toBeNumber();

@@ -7,7 +7,7 @@ import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 
 test("a write opens no second chunk", async () => {
   const id = chunkIdOf(1, 1);
-  const sessions = { open: () => immediateTask(() => id) };
+  const chunkIds = { open: () => immediateTask(() => id) };
   const placement = {
     targets: () => ["n1"],
     standbys: () => [],
@@ -15,7 +15,7 @@ test("a write opens no second chunk", async () => {
     vitalAmong: () => null,
     rules: () => ({ staying: ["n1"], places: [], coding: null }),
   };
-  const write = new PendingWrite({ sessions, placement } as never);
+  const write = new PendingWrite({ chunkIds, placement } as never);
   expect((await toPromise(write.open({ size: 1, isReduced: false }))).id).toBe(id);
   expect(() => write.open({ size: 1, isReduced: false }).next()).toThrow("a write opens one chunk");
 });

@@ -111,7 +111,10 @@ export async function serveNode(ctx: NodeContext): Promise<void> {
     : await openNbdDevices(attach);
   if (!(await takeOver(ctx, folder, cluster))) return;
   const node = new CsiNode({
-    ...{ cluster, devices, machine, logLine },
+    cluster,
+    devices,
+    machine,
+    logLine,
     kubernetes: kubernetesApiOf(account),
     records: recordsIn(folder),
     mounts: options["stand-in"] ? STAND_IN_MOUNTS : LINUX_MOUNTS,

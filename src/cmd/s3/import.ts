@@ -86,8 +86,15 @@ export const s3Import = command({
     const [target, cluster] = [await openS3Client(ctx), await resolveCluster(ctx.cluster, trust)];
     const records = recordsIn(cluster, timeoutMs);
     const job: ImportJob = {
-      ...{ source, target, isMinio, isDryRun, retry },
-      ...{ cluster, timeoutMs, adopts: options.adopt, overwrites: options.overwrite },
+      source,
+      target,
+      isMinio,
+      isDryRun,
+      retry,
+      cluster,
+      timeoutMs,
+      adopts: options.adopt,
+      overwrites: options.overwrite,
       records: isDryRun ? withoutWrites(records) : records,
       tally: {
         keys: 0,

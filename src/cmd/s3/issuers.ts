@@ -71,7 +71,9 @@ async function changeIn(options: Context<typeof issuerOptions>["options"]): Prom
   const { audience, label, "max-session": sessionMs } = options;
   const isShown = isOn("console", options.console);
   return {
-    ...{ audience, label, scopes: namesIn(options.scope) },
+    audience,
+    label,
+    scopes: namesIn(options.scope),
     policyClaim: valueOrNone(options["policy-claim"]),
     groupsClaim: valueOrNone(options["groups-claim"]),
     keysUrl: valueOrNone(options["keys-url"]),

@@ -67,11 +67,18 @@ export async function watchPlaces(ctx: AnyContext, request: WatchRequest): Promi
   const terms = JSON.stringify(ctx.given.filter(({ name }) => !NEUTRAL_OPTIONS.includes(name)));
   const accepted = ctx.options["new-source"];
   const watch = new Watch({
-    ...{ ...request, source, target, terms, signal, clock: REAL_CLOCK },
-    ...{ name: subscriptionName(request), isPulled: from.store !== undefined && !to.store },
+    ...request,
+    source,
+    target,
+    terms,
+    signal,
+    clock: REAL_CLOCK,
+    name: subscriptionName(request),
+    isPulled: from.store !== undefined && !to.store,
     acceptedSource: typeof accepted === "string" ? accepted : null,
     backlogCountMax: BACKLOG_COUNT_MAX,
-    ...{ retry: retryPolicyOf(ctx), report: reporter(ctx, source, target) },
+    retry: retryPolicyOf(ctx),
+    report: reporter(ctx, source, target),
     tell: teller(ctx, request),
   });
   await watch.subscribe().catch((error: unknown) => {

@@ -57,7 +57,10 @@ const NO_SEED = new Uint8Array(0);
 /** A merge config without private keys, which is enough to read and write the merge's rows and files. */
 export const withoutPrivateKeys = (merge: ImageSettings["merge"]): MergeConfig => ({
   ...merge,
-  ...{ boot: null, logSeed: null, cosignerSeed: NO_SEED, receiptSeed: NO_SEED },
+  boot: null,
+  logSeed: null,
+  cosignerSeed: NO_SEED,
+  receiptSeed: NO_SEED,
 });
 
 export const DISK_STATES = [

@@ -167,7 +167,10 @@ async function serverTimeOf(
   isDirect: boolean,
 ): Promise<number | null> {
   const answer = await fetch(new URL("/livez", url), {
-    ...{ method: "HEAD", tls, keepalive: false, redirect: "manual" },
+    method: "HEAD",
+    tls,
+    keepalive: false,
+    redirect: "manual",
     ...(isDirect && { proxy: false }),
     signal: AbortSignal.timeout(CLOCK_MS),
   }).catch(() => null);

@@ -108,7 +108,11 @@ export async function recheckRefusal(
     fetch(
       `http://${endpointText({ host, port: Number(port || (protocol === "http:" ? 80 : 443)) })}`,
       {
-        ...{ method: "HEAD", proxy: false, keepalive: false, redirect: "manual", signal: until },
+        method: "HEAD",
+        proxy: false,
+        keepalive: false,
+        redirect: "manual",
+        signal: until,
       },
     ).then(
       () => "ECONNREFUSED",

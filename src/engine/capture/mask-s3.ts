@@ -110,8 +110,13 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): RowMaskRule | null {
       return {
         key,
         value: through(completedRow, ({ bucket, key, etag, versionId, stamp, timeMs }) => ({
-          ...{ bucket, versionId, stamp, timeMs },
-          ...{ key: mask.text(key), etag: mask.text(etag), checksum: null },
+          bucket,
+          versionId,
+          stamp,
+          timeMs,
+          key: mask.text(key),
+          etag: mask.text(etag),
+          checksum: null,
         })),
       };
     case "usage":
@@ -121,8 +126,15 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): RowMaskRule | null {
       return {
         key,
         value: through(auditRow, ({ bucket, phase, first, count, logged }) => ({
-          ...{ bucket: mask.text(bucket), phase, first, count, logged },
-          ...{ id: AUDIT_ID, sealedSeed: AUDIT_SEED, saltKey: NO_HASH, head: NO_HASH },
+          bucket: mask.text(bucket),
+          phase,
+          first,
+          count,
+          logged,
+          id: AUDIT_ID,
+          sealedSeed: AUDIT_SEED,
+          saltKey: NO_HASH,
+          head: NO_HASH,
         })),
       };
     case "record":
@@ -174,9 +186,20 @@ const maskedObject = (mask: Mask): ((value: Uint8Array) => Uint8Array) =>
     const { stamp, isNull, isMarker, modifiedMs, size, isReduced } = row;
     const { chunk, manifest, retention, isHeld, auditSeq } = row;
     return {
-      ...{ stamp, isNull, isMarker, modifiedMs, size, isReduced },
-      ...{ chunk, manifest, retention, isHeld, auditSeq },
-      ...{ headers: [], checksum: null, acl: null },
+      stamp,
+      isNull,
+      isMarker,
+      modifiedMs,
+      size,
+      isReduced,
+      chunk,
+      manifest,
+      retention,
+      isHeld,
+      auditSeq,
+      headers: [],
+      checksum: null,
+      acl: null,
       etag: mask.text(row.etag),
       tags: maskedTags(mask, row.tags),
       encryption: maskedEncryption(row.encryption),
@@ -185,8 +208,16 @@ const maskedObject = (mask: Mask): ((value: Uint8Array) => Uint8Array) =>
 
 const maskedUpload = (mask: Mask): ((value: Uint8Array) => Uint8Array) =>
   through(uploadRow, ({ isReduced, begunMs, activeMs, retention, isHeld, tags, encryption }) => ({
-    ...{ isReduced, begunMs, activeMs, retention, isHeld },
-    ...{ headers: [], algorithm: "", isFullObject: false, acl: null, conditions: null },
+    isReduced,
+    begunMs,
+    activeMs,
+    retention,
+    isHeld,
+    headers: [],
+    algorithm: "",
+    isFullObject: false,
+    acl: null,
+    conditions: null,
     isReducedAsked: false,
     tags: maskedTags(mask, tags),
     encryption: maskedEncryption(encryption),
@@ -198,8 +229,16 @@ const maskedLifecycle = (mask: Mask): ((value: Uint8Array) => Uint8Array) =>
       const { isEnabled, isLegacy, sizeAbove, sizeBelow, days, dateMs } = rule;
       const { expiresMarkers, noncurrentDays, noncurrentKept, abortDays } = rule;
       return {
-        ...{ isEnabled, isLegacy, sizeAbove, sizeBelow, days, dateMs },
-        ...{ expiresMarkers, noncurrentDays, noncurrentKept, abortDays },
+        isEnabled,
+        isLegacy,
+        sizeAbove,
+        sizeBelow,
+        days,
+        dateMs,
+        expiresMarkers,
+        noncurrentDays,
+        noncurrentKept,
+        abortDays,
         id: mask.text(rule.id),
         prefix: mask.text(rule.prefix),
         tags: maskedTags(mask, rule.tags),
@@ -215,7 +254,15 @@ function maskedRecord(mask: Mask, value: Uint8Array): Uint8Array | null {
   const { seq, timeMs, op, version, stamp, size, parts } = record;
   return utf8(
     recordText({
-      ...{ seq, timeMs, op, version, stamp, size, parts, prev: NO_HASH, salt: "" },
+      seq,
+      timeMs,
+      op,
+      version,
+      stamp,
+      size,
+      parts,
+      prev: NO_HASH,
+      salt: "",
       bucket: mask.text(record.bucket),
       by: mask.text(record.by),
       key: record.key && mask.text(record.key),

@@ -199,7 +199,11 @@ class MirrorReading {
   finalState(): MirrorState {
     const { volume, sizeBytes, segmentBytes, spare, trail } = this.state;
     return {
-      ...{ volume, sizeBytes, segmentBytes, salt: 0, replayFrom: segmentBytes },
+      volume,
+      sizeBytes,
+      segmentBytes,
+      salt: 0,
+      replayFrom: segmentBytes,
       position: this.position,
       extents: [...this.extents.values()],
       spare: spare && [],

@@ -80,8 +80,13 @@ export function resolveAccess(name: string, bucket: string, given: Partial<S3Acc
   const region =
     given.region ?? fromEnvironment("AWS_REGION", "AWS_DEFAULT_REGION") ?? profile.get("region");
   return {
-    ...{ url, endpoint: new URL(endpoint), namesBucket: endpoint !== url },
-    ...{ region: region ?? "us-east-1", accessKey, secretKey, sessionToken: sessionToken ?? null },
+    url,
+    endpoint: new URL(endpoint),
+    namesBucket: endpoint !== url,
+    region: region ?? "us-east-1",
+    accessKey,
+    secretKey,
+    sessionToken: sessionToken ?? null,
   };
 }
 

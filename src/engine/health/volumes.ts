@@ -13,7 +13,12 @@ export function volumesOf(volumes: readonly VolumeAnswer[]): ObservedVolume[] {
   const rank = ({ state }: ObservedVolume): number => ["degraded", "ok"].indexOf(state);
   return volumes
     .map(({ name, state, reason, sizeBytes, allocatedBytes, owner, mirrors, ...volume }) => ({
-      ...{ name, state, reason, sizeBytes, allocatedBytes, owner },
+      name,
+      state,
+      reason,
+      sizeBytes,
+      allocatedBytes,
+      owner,
       writeQuorum: volume.writeQuorum,
       wantedMirrors: volume.wantedMirrors,
       missingMirrors: volume.missingMirrors ?? 0,

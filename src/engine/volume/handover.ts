@@ -10,12 +10,12 @@ import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import type { Owner } from "./owner/owner.ts";
 import { rankForOwner } from "./placement.ts";
-import type { PeerReleases } from "./releases.ts";
+import type { PeerPresence } from "./presence.ts";
 
 export type HandoverNode = {
   readonly host: VolumeHost;
   readonly calls: VolumeCalls;
-  readonly releases: PeerReleases;
+  readonly presence: PeerPresence;
   readonly owners: ReadonlyMap<number, Owner>;
   maps(): VolumeMap[];
   mapOf(volume: number): VolumeMap | undefined;
@@ -39,7 +39,7 @@ export function* handOver(
     owner.state.peers.flatMap((peer) =>
       peer.isReadable && peer.node !== host.self ? peer.node : [],
     );
-  const presences = yield* node.releases.survey([...new Set(owners.flatMap(clean))]);
+  const presences = yield* node.presence.survey([...new Set(owners.flatMap(clean))]);
   let maps = node.maps();
   const steps: Task[] = [];
   for (const owner of owners) {

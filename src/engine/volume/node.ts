@@ -24,7 +24,7 @@ import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
 import { ClientRecords } from "./names.ts";
 import type { GatewayMessage } from "./owner/clients/gateways.ts";
 import { Owner } from "./owner/owner.ts";
-import { PeerReleases } from "./releases.ts";
+import { PeerPresence } from "./presence.ts";
 import { NO_STAMP, type Stamp } from "./stamp.ts";
 import { stopVolumes } from "./stopping.ts";
 import { UnusedVolumes } from "./unused.ts";
@@ -36,7 +36,7 @@ const CHECK_MS = 500;
 export class VolumeNode {
   readonly host: VolumeHost;
   readonly calls: VolumeCalls;
-  readonly releases: PeerReleases;
+  readonly presence: PeerPresence;
   readonly windows = { bytes: 0 };
   /** Each volume's map and the monitor of its owner's liveness, by volume ID. */
   readonly watches = new Map<number, OwnerWatch>();
@@ -64,7 +64,7 @@ export class VolumeNode {
   constructor(host: VolumeHost) {
     this.host = host;
     this.calls = new VolumeCalls(host);
-    this.releases = new PeerReleases(host, this.calls);
+    this.presence = new PeerPresence(host, this.calls);
     this.mirrors = new LocalMirrors(this, this.tasks);
     this.attachments = new ClientRecords(host, this.tasks);
     this.unused = new UnusedVolumes(this, this.tasks);

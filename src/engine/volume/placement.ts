@@ -14,8 +14,8 @@ import { type ClusterMap, leavingMembers, placesOf } from "../paxos/cluster/clus
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { MemberLayout, VolumeHost } from "./host.ts";
 import { cleanNodes, DEFAULT_MIRRORS } from "./map.ts";
+import { isUp, type Presence } from "./presence.ts";
 import { takeoverQuorum } from "./quorums.ts";
-import { isUp, type Presence } from "./releases.ts";
 
 export type PresenceByNode = ReadonlyMap<string, Presence>;
 

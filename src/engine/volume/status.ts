@@ -19,8 +19,8 @@ import {
   type PresenceByNode,
   whyCannotServe,
 } from "./placement.ts";
+import { isUp } from "./presence.ts";
 import { flushQuorum } from "./quorums.ts";
-import { isUp } from "./releases.ts";
 import { stampText } from "./stamp.ts";
 
 export type MirrorStatus = {

@@ -17,11 +17,11 @@ import {
   spareNodesFor,
   whyCannotServe,
 } from "./placement.ts";
-import { isUp, type PeerReleases } from "./releases.ts";
+import { isUp, type PeerPresence } from "./presence.ts";
 
 export type UnusedVolumesDeps = {
   readonly host: VolumeHost;
-  readonly releases: PeerReleases;
+  readonly presence: PeerPresence;
   maps(): VolumeMap[];
   learn(id: number, map: VolumeMap | null): void;
   announce(): void;
@@ -79,7 +79,7 @@ export class UnusedVolumes {
   private *poll(ids: readonly number[], wanted: ReadonlySet<number>): Task {
     const { node } = this;
     const { host } = node;
-    const presences = yield* node.releases.survey();
+    const presences = yield* node.presence.survey();
     for (const [member, presence] of presences)
       if (isUp(presence)) this.downMs.delete(member);
       else if (!this.downMs.has(member)) this.downMs.set(member, host.monotonicMs());

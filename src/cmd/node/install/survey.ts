@@ -122,7 +122,13 @@ export async function surveyMachine({ options: asked, words }: InstallContext): 
     inFile(SECRET_PATH),
   ].find(Boolean);
   return {
-    ...{ dir, unit, hasUnit: unit !== null, envText, variables, member, user },
+    dir,
+    unit,
+    hasUnit: unit !== null,
+    envText,
+    variables,
+    member,
+    user,
     secret: secret === undefined ? null : String(secret),
     uid: ids?.uid ?? null,
   };

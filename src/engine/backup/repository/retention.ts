@@ -105,8 +105,10 @@ export function applyRetention(
 /** Makes a counter for each rule by time. It keeps a backup of each of `left` more periods after `afterMs`. */
 function countersOf(policy: RetentionPolicy, newestMs: number) {
   const counted = PERIOD_NAMES.map((unit) => ({
-    ...{ rule: unit, unit },
-    ...{ left: policy[unit] ?? 0, afterMs: -Infinity },
+    rule: unit,
+    unit,
+    left: policy[unit] ?? 0,
+    afterMs: -Infinity,
   }));
   const spanned = [null, ...PERIOD_NAMES].flatMap((unit) => {
     const rule = unit === null ? "within" : (`within-${unit}` as const);

@@ -146,7 +146,9 @@ export class SocketServer {
     let agreed: NegotiatedOptions = { isStructured: false, hasContext: false };
     let cancel = (): void => {};
     const exportOf = ({ sizeBytes, isReadOnly }: Omit<GrantedExport, "connection">): Export => ({
-      ...{ name, sizeBytes, isReadOnly },
+      name,
+      sizeBytes,
+      isReadOnly,
       description: "Cairn volume",
     });
     function* find(requested: string): Task<Export | ExportRefusal> {

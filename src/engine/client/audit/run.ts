@@ -237,7 +237,13 @@ class Run {
     const changes = auditor.takeChanges(verdict === "passed" ? auditor.loggedCount : auditor.count);
     const checkpoint = log?.head.note ?? "";
     return {
-      ...{ verdict, findings, acceptCode, obstacles, log, changes, ...this.counts },
+      verdict,
+      findings,
+      acceptCode,
+      obstacles,
+      log,
+      changes,
+      ...this.counts,
       acceptedCount: this.findings.acceptedCount,
       saved: { ...auditor.memory(), checkpoint, accepted: this.findings.marks(), hasDates: true },
     };

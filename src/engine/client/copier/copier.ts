@@ -66,8 +66,14 @@ type Job = { readonly entry: Entry; readonly existing: Entry | null };
 export class Copier {
   /** `found` counts the source's names so far, and `doneBytes` includes those that needed no copy. */
   readonly tally = {
-    ...{ found: 0, copied: 0, unchanged: 0, deleted: 0, failed: 0 },
-    ...{ foundBytes: 0, doneBytes: 0, copiedBytes: 0 },
+    found: 0,
+    copied: 0,
+    unchanged: 0,
+    deleted: 0,
+    failed: 0,
+    foundBytes: 0,
+    doneBytes: 0,
+    copiedBytes: 0,
   };
   private readonly plan: CopyPlan;
 

@@ -50,7 +50,9 @@ export function spawnAttach(
   async function run(): AttachProcess["exited"] {
     // A signal to the plugin's process group must not end the devices.
     child = Bun.spawn(selfCommand("volume", "attach", ...given), {
-      ...{ stdin: "ignore", stdout: "pipe", stderr: "pipe" },
+      stdin: "ignore",
+      stdout: "pipe",
+      stderr: "pipe",
       env: childEnvironment(),
       detached: true,
     });

@@ -31,7 +31,9 @@ const objectFetcherOf =
     try {
       const [ca, token] = [await read("ca.crt"), (await read("token")).trim()];
       const answer = await fetch(url, {
-        ...{ proxy: false, redirect: "manual", signal: AbortSignal.timeout(ANSWER_MS) },
+        proxy: false,
+        redirect: "manual",
+        signal: AbortSignal.timeout(ANSWER_MS),
         headers: { authorization: `Bearer ${token}`, accept: "application/json" },
         tls: { rejectUnauthorized: true, ca },
       });

@@ -78,12 +78,17 @@ export class Follower {
     this.filter = withoutOwnObjects(plan.filter);
     this.signal = AbortSignal.any([plan.signal, this.ended.signal]);
     this.pair = new Pair({
-      ...{ ...plan, source: tie.source, target: tie.target, signal: this.signal },
+      ...plan,
+      source: tie.source,
+      target: tie.target,
+      signal: this.signal,
       onConflict: (conflict) => plan.tell({ kind: "conflict", ...conflict }),
       onFinding: (finding) => plan.tell(finding),
     });
     this.backlog = new Backlog({
-      ...{ clock: plan.clock, signal: this.signal, countMax: plan.backlogCountMax },
+      clock: plan.clock,
+      signal: this.signal,
+      countMax: plan.backlogCountMax,
       update: (name, evidence) => this.update(name, evidence),
       onFailure: (name, error, count) => this.onFailure(name, error, count),
       abort: this.abort,
@@ -288,7 +293,9 @@ export class Follower {
 }
 
 const evidenceOf = ({ via, replaced, replacedMs, timeMs, etag }: FeedChange): Evidence => ({
-  ...{ reason: "change", isSourceEmpty: false, last: { timeMs, etag, via } },
+  reason: "change",
+  isSourceEmpty: false,
+  last: { timeMs, etag, via },
   replaced: [{ etag: replaced ?? null, writtenMs: replacedMs ?? null }],
 });
 

@@ -113,14 +113,17 @@ export class Pair {
     const facts: Facts = {
       ...evidence,
       source: wants && {
-        ...{ etag: bareEtagOf(wants), writtenMs: Number(wants[WRITTEN_HEADER]) },
+        etag: bareEtagOf(wants),
+        writtenMs: Number(wants[WRITTEN_HEADER]),
         isEcho: this.marks.isEcho(name, viaOf(wants)),
       },
       target: has && (await this.targetObjectOf(name, has)),
       difference: isAlike ? ofAlike : ofUnlike,
       isSourceLater: both !== null && isLater(both.wants, both.has),
       outbox: null,
-      ...{ deletesExtra, overwrites, isAccepted: acceptedSource === this.marks.ownId },
+      deletesExtra,
+      overwrites,
+      isAccepted: acceptedSource === this.marks.ownId,
     };
     const amend = async (): Promise<void> => {
       if (both !== null) for (const each of updates) await putAttribute(both, each);
@@ -248,7 +251,11 @@ export class Pair {
     const to = objectIn(target, name);
     const headers = { ...this.plan.headers };
     const { size, etag } = await copyBetweenStores(objectIn(source, name), {
-      ...{ ...to, headers, conditions: conditionOf(target, has), signal, onBytes: () => {} },
+      ...to,
+      headers,
+      conditions: conditionOf(target, has),
+      signal,
+      onBytes: () => {},
       // The backlog tries a whole object again, which is too much for one failed part.
       ...(partCountOf(wants.etag ?? "") > 1 && { retry: this.plan.retry }),
       beforeWrite: async (head) => {

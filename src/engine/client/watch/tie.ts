@@ -71,7 +71,8 @@ export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
   const unfinished = STORED_REASONS.find((each) => stored?.hasGap && reader.includes(each));
   const reason = stored === null ? "first" : isNewTarget ? "refill" : (unfinished ?? "gap");
   const purpose = {
-    ...{ prefix: source.prefix, target: identity },
+    prefix: source.prefix,
+    target: identity,
     reader: readerOf(target.history, reason + randomUUID() + REPORTING_READER, reader),
     terms: Bun.SHA256.hash(JSON.stringify([identity, plan.terms]), "hex"),
   };

@@ -77,7 +77,10 @@ function pageEventOf(
   const { number, atMs, text } = event;
   const isMinor = isTimer(event) && steps.length === 0 && !changesData;
   return {
-    ...{ number, atMs, steps, design },
+    number,
+    atMs,
+    steps,
+    design,
     label: isTimer(event) ? `timer: ${timerText(timerOf(event))}` : label,
     cause: causeOf(causes, event, lanes).number,
     kind: text.startsWith(COMMAND_PREFIX) ? "command" : isMinor ? "minor" : kind,

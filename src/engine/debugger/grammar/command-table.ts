@@ -162,8 +162,11 @@ const kv: readonly CommandMapping[] = [
     verb: "kv scan",
     args: "[PREFIX]",
     options: {
-      ...{ "--after KEY": "after=$", "--limit N": "limit=$", "--local": "local=yes" },
-      ...{ "--keys-only": "", "--read-version": "" },
+      "--after KEY": "after=$",
+      "--limit N": "limit=$",
+      "--local": "local=yes",
+      "--keys-only": "",
+      "--read-version": "",
     },
   },
   { name: "kv status", verb: "paxos status", args: "[NODE]" },
@@ -377,8 +380,12 @@ const ofSnapshot = { args: "VOLUME:SNAPSHOT", example: "v:monday", words: snapsh
 const ofMirror = { args: "VOLUME NODE", example: "v c" };
 
 const PLACEMENT = {
-  ...{ "--mirrors N": "mirrors=$", "--on NODES": "on=$", ...SETTINGS },
-  ...{ "--exclusive": "exclusive", "--shared": "shared", ...passed("--reuse-name") },
+  "--mirrors N": "mirrors=$",
+  "--on NODES": "on=$",
+  ...SETTINGS,
+  "--exclusive": "exclusive",
+  "--shared": "shared",
+  ...passed("--reuse-name"),
 };
 
 const volume: readonly CommandMapping[] = [

@@ -90,7 +90,10 @@ function lookAt({ world, session }: SessionSim, { node, moment }: Side): Looked 
     replayed.push(sim);
     const ignore = (): void => {};
     return {
-      ...{ cut: ignore, take: ignore, carry: ignore, defer: ignore },
+      cut: ignore,
+      take: ignore,
+      carry: ignore,
+      defer: ignore,
       get isDone(): boolean {
         return sim.world.trace.causes.last >= wanted;
       },

@@ -153,8 +153,11 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
     lacksDamagedRows: false,
     timeMs: Math.ceil(Math.max(...times)),
     dbs: {
-      ...{ replicated, local },
-      ...{ log: log ?? NO_ROWS, small: small ?? NO_ROWS, accepts: accepts ?? NO_ROWS },
+      replicated,
+      local,
+      log: log ?? NO_ROWS,
+      small: small ?? NO_ROWS,
+      accepts: accepts ?? NO_ROWS,
     },
     files,
     disks: stoppedNodeDisks(node),

@@ -53,8 +53,14 @@ const ANSWER_BYTES_MAX = 4 * 1_024 * 1_024;
 
 /** The schema of a joining node's name, disk ID, addresses and keys, written as in `config.toml`. */
 const newcomer = {
-  ...{ name: text, birth: text, peer: text, admin: text, log: text },
-  ...{ key: text, cosignerKey: text, receiptKey: text },
+  name: text,
+  birth: text,
+  peer: text,
+  admin: text,
+  log: text,
+  key: text,
+  cosignerKey: text,
+  receiptKey: text,
 };
 export type JoiningNode = ReceivedJson<typeof newcomer>;
 

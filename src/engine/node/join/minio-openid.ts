@@ -45,10 +45,14 @@ export function openIdFromVariables(env: Variables): Declaration | undefined {
         `${PREFIX}CONFIG_URL${suffix ?? ""} and ${PREFIX}CLIENT_ID${suffix ?? ""} are both needed`,
       );
     issuers[issuer] = {
-      ...{ url, audience, acceptsAzp: true, clientSecret: get("CLIENT_SECRET") || null },
+      url,
+      audience,
+      acceptsAzp: true,
+      clientSecret: get("CLIENT_SECRET") || null,
       policyClaim: policies ? null : get("CLAIM_PREFIX") + (get("CLAIM_NAME") || "policy"),
       usesUserinfo: ON.test(get("CLAIM_USERINFO")),
-      ...{ label: get("DISPLAY_NAME") || "single sign-on", scopes: listIn(get("SCOPES")) },
+      label: get("DISPLAY_NAME") || "single sign-on",
+      scopes: listIn(get("SCOPES")),
       sessionSecondsMax: duration ? secondsIn(duration) : SESSION_SECONDS.max,
     };
     // This is MinIO's name for the role, so clients keep their ARN.

@@ -375,7 +375,8 @@ export class S3Host {
     const answer = await answerConsole(request, parts);
     if (answer?.refusal !== undefined)
       this.hooks.logAccess("access refused", {
-        ...{ client: request.address, port: "console" },
+        client: request.address,
+        port: "console",
         operation: `${request.method} ${splitTarget(request.target).path}`,
         reason: answer.refusal,
       });

@@ -24,7 +24,9 @@ async function request(access: ProviderAccess, url: string, init: RequestInit): 
   const signal = AbortSignal.timeout(ANSWER_MS);
   try {
     const answer = await fetch(url, {
-      ...{ ...init, signal, redirect: "manual" },
+      ...init,
+      signal,
+      redirect: "manual",
       ...(isDirect && { proxy: false }),
       tls: {
         rejectUnauthorized: true,

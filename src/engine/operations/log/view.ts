@@ -102,7 +102,12 @@ function primaryView(merge: Merge): PrimaryView {
   const { signedSize, k, standings, latch, gate, notes, publish, witnesses, withheld } = merge;
   return {
     currentSize: merge.currentSize ?? 0, // dist also reads a missing file as 0
-    ...{ signedSize, k, standings, latch, gate, notes },
+    signedSize,
+    k,
+    standings,
+    latch,
+    gate,
+    notes,
     ...(publish?.length ? { publish } : {}),
     ...(witnesses?.length ? { witnesses } : {}),
     ...(withheld == null ? {} : { withheld }),

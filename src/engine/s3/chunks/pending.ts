@@ -20,7 +20,7 @@ import type { FormatUpgrader } from "./upgrade.ts";
 
 type Parts = {
   readonly placement: Placement;
-  readonly sessions: ChunkIdAllocator;
+  readonly chunkIds: ChunkIdAllocator;
   readonly upgrader: FormatUpgrader;
   readonly clock: AgreedClock;
 };
@@ -40,8 +40,8 @@ export class PendingWrite {
 
   /** Allocates the chunk's ID and picks its stores. It may be called only once. */
   *open(expected: ExpectedChunk): Task<NewChunk> {
-    const { placement, sessions } = this.parts;
-    const id = yield* sessions.open();
+    const { placement, chunkIds } = this.parts;
+    const id = yield* chunkIds.open();
     invariant(this.id === null, "a write opens one chunk");
     this.id = id;
     const targets = placement.targets(id);
@@ -58,7 +58,7 @@ export class PendingWrite {
 
   /** Forwards the command to the leader. `chunk` must be durable, or null for an empty or inline body. */
   *commit(chunk: WrittenChunk | null, command: () => S3Command): Task<CommitResult> {
-    const { placement, sessions, upgrader, clock } = this.parts;
+    const { placement, chunkIds, upgrader, clock } = this.parts;
     const missed = chunk && (yield* placement.missedZone(chunk.holders, this.targets));
     if (missed !== null)
       throw new EngineError(
@@ -72,11 +72,11 @@ export class PendingWrite {
     const body = command();
     return yield* chunk === null
       ? clock.commit(body)
-      : sessions.commit(chunk.id, clock.commit(body));
+      : chunkIds.commit(chunk.id, clock.commit(body));
   }
 
   close(): void {
-    if (this.id !== null) this.parts.sessions.close(this.id);
+    if (this.id !== null) this.parts.chunkIds.close(this.id);
   }
 
   /** Picks the stores of a chunk's shards, in the thriftiest code for which enough are up and have room. */

@@ -91,8 +91,14 @@ export type PlainKeyChange = Change<{
 }>;
 
 const NEW_IDENTITY: Identity = {
-  ...{ generation: 0, isDisabled: false, policies: [], groups: [] },
-  ...{ parent: null, inlinePolicy: null, expiresMs: null, description: "" },
+  generation: 0,
+  isDisabled: false,
+  policies: [],
+  groups: [],
+  parent: null,
+  inlinePolicy: null,
+  expiresMs: null,
+  description: "",
 };
 
 const usage = (text: string): EngineError => new EngineError("USAGE", text);
@@ -352,7 +358,9 @@ export class Directory {
       sealed: this.sealedSecret(accessKey, change.secret, old?.sealed),
       grants: [...(change.grants ?? old?.grants ?? [])],
       name: (change.name ?? (isRevived ? null : old?.name)) || null,
-      ...{ createdMs: old?.createdMs ?? this.nowMs, isRevoked: false, identity: null },
+      createdMs: old?.createdMs ?? this.nowMs,
+      isRevoked: false,
+      identity: null,
       limits: isDisabled || expiresMs !== null ? { isDisabled, expiresMs } : null,
     });
   }

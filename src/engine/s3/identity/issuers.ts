@@ -43,14 +43,30 @@ export type IssuerChange = Change<IssuerFields & { isKubernetes: boolean }>;
 export type RoleChange = Change<Omit<RoleRow, "id">>;
 
 export const NEW_ISSUER: IssuerFields = {
-  ...{ url: null, keysUrl: null, authority: null, clientSecret: null, bearerToken: null },
-  ...{ audience: "", acceptsAzp: false, policyClaim: null, usesUserinfo: false },
-  ...{ sessionSecondsMax: 12 * 3_600, label: "", isHidden: false, scopes: [] },
-  ...{ groupsClaim: null, isFromSettings: false },
+  url: null,
+  keysUrl: null,
+  authority: null,
+  clientSecret: null,
+  bearerToken: null,
+  audience: "",
+  acceptsAzp: false,
+  policyClaim: null,
+  usesUserinfo: false,
+  sessionSecondsMax: 12 * 3_600,
+  label: "",
+  isHidden: false,
+  scopes: [],
+  groupsClaim: null,
+  isFromSettings: false,
 };
 export const NEW_ROLE: Omit<RoleRow, "id"> = {
-  ...{ issuer: "", policies: [], subjects: [], groups: [], claims: null },
-  ...{ isForEveryone: false, isFromSettings: false },
+  issuer: "",
+  policies: [],
+  subjects: [],
+  groups: [],
+  claims: null,
+  isForEveryone: false,
+  isFromSettings: false,
 };
 
 const usage = (text: string): EngineError => new EngineError("USAGE", text);

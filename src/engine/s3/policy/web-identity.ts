@@ -259,10 +259,19 @@ export function admit(
   const areShort = JSON.stringify(all).length <= ALL_CLAIMS_LENGTH_MAX;
   const omitted = all.flatMap(([name]) => (areShort || namesClaim(texts, name) ? [] : name));
   return {
-    ...{ issuer, issuerId: issuerIdOf(from), subject, policies, omitted, revokedMs },
-    ...{ username, names: wanted.names, namesRevokedMs },
+    issuer,
+    issuerId: issuerIdOf(from),
+    subject,
+    policies,
+    omitted,
+    revokedMs,
+    username,
+    names: wanted.names,
+    namesRevokedMs,
     roles: roles.map(([name, role]) => ({
-      ...{ name, id: role.id, groups: role.groups.filter((group) => groups.includes(group)) },
+      name,
+      id: role.id,
+      groups: role.groups.filter((group) => groups.includes(group)),
       met: [...conditionsOf(role)].map(
         ([each, patterns]) =>
           [each, claimed(each).find((value) => fitsAny(patterns, value)) ?? ""] as const,

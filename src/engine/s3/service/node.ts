@@ -82,7 +82,7 @@ export class S3Node {
   readonly deps: S3Deps;
   readonly store: ChunkStore;
   readonly placement: Placement;
-  readonly sessions: ChunkIdAllocator;
+  readonly chunkIds: ChunkIdAllocator;
   readonly collector: ChunkCollector;
   readonly upgrader: FormatUpgrader;
   readonly declared: DeclaredAccess;
@@ -122,7 +122,7 @@ export class S3Node {
     this.declared = new DeclaredAccess(deps);
     this.clock = new AgreedClock(deps);
     this.feed = new FeedWorker(deps);
-    this.sessions = new ChunkIdAllocator(deps);
+    this.chunkIds = new ChunkIdAllocator(deps);
     this.repairer = new Repairer(this);
     this.collector = new ChunkCollector(deps, this.repairer, this.store);
     this.underReplicated = new ReplicaBackfill(this);
@@ -178,7 +178,7 @@ export class S3Node {
   *prepareCollect(report: ExpiryReport): Task<void> {
     yield* readBarrier(this.deps);
     yield* runExpiry(this.deps, this.clock, this.isGone, report);
-    yield* this.sessions.raiseFloor();
+    yield* this.chunkIds.raiseFloor();
   }
 
   /** Collects garbage: in a `pass` over all chunks for the operator, or in a periodic `round`. */
@@ -186,8 +186,8 @@ export class S3Node {
     yield* readBarrier(this.deps);
     yield* this.collector[how](report, options);
     if (this.collector.wantsFence && !options.isDryRun) {
-      yield* this.sessions.booted();
-      yield* this.sessions.raiseFloor();
+      yield* this.chunkIds.booted();
+      yield* this.chunkIds.raiseFloor();
       Object.assign(report, { ...emptyGcReport(), deleted: report.deleted });
       yield* this.collector[how](report, options);
     }
@@ -251,7 +251,7 @@ export class S3Node {
       this.every(REPAIR_MS, () => this.repair()),
       this.every(REPAIR_MS, () => this.check.run()),
       this.every(REBALANCE_MS, () => this.rearrange()),
-      this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
+      this.every(FLOOR_MS, () => this.chunkIds.raiseFloor()),
       this.every(EARLY_COLLECT_MS, () => this.collectIfDue()),
       this.every(EXPIRE_MS, () => this.expireAtLeader()),
       this.every(Math.min(SCRUB_CHECK_MS, deps.settings.scrubPeriodMs), () =>
@@ -350,7 +350,7 @@ export class S3Node {
     const nowMs = deps.monotonicMs();
     const isEarly = store.isShortOfSpace && nowMs - this.startedMs >= HOLDS_RENEWED_MS;
     // A deleted chunk is garbage on any node only once it is below its writer's floor.
-    if (isEarly || this.placement.isAnyCrowded) yield* this.sessions.raiseFloor();
+    if (isEarly || this.placement.isAnyCrowded) yield* this.chunkIds.raiseFloor();
     const periodMs = Math.min(COLLECT_MS, Math.max(gcGraceMs, FLOOR_MS));
     if (!isEarly && nowMs - this.collectedMs < periodMs) return;
     this.collectedMs = nowMs;

@@ -23,8 +23,10 @@ function keyFields(value: Uint8Array, name: string, formerKey: FormerKey): Acces
   const former = formerKey(name);
   return {
     secret: former === null || equalBytes(former.sealed, sealed) ? undefined : "new",
-    ...{ grants: listed(grants), parent: identity?.parent ?? undefined },
-    ...{ policies: listed(identity?.policies), groups: listed(identity?.groups) },
+    grants: listed(grants),
+    parent: identity?.parent ?? undefined,
+    policies: listed(identity?.policies),
+    groups: listed(identity?.groups),
     disabled: (identity ?? limits)?.isDisabled || undefined,
   };
 }
@@ -37,8 +39,12 @@ function groupFields(value: Uint8Array): AccessFields {
 function roleFields(value: Uint8Array): AccessFields {
   const { issuer, policies, subjects, groups, claims, isForEveryone } = roleRow.decode(value);
   return {
-    ...{ issuer, policies: listed(policies), subjects: listed(subjects), groups: listed(groups) },
-    ...{ claims: listed(claims), everyone: isForEveryone || undefined },
+    issuer,
+    policies: listed(policies),
+    subjects: listed(subjects),
+    groups: listed(groups),
+    claims: listed(claims),
+    everyone: isForEveryone || undefined,
   };
 }
 

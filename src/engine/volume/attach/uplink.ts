@@ -9,7 +9,7 @@ import type { VolumeCalls } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
 import type { ClientRecords } from "../names.ts";
-import type { PeerReleases } from "../releases.ts";
+import type { PeerPresence } from "../presence.ts";
 import { laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
 import { type FromOwner, Stream } from "../stream.ts";
 
@@ -17,7 +17,7 @@ import { type FromOwner, Stream } from "../stream.ts";
 export type GatewayNode = {
   readonly host: VolumeHost;
   readonly calls: VolumeCalls;
-  readonly releases: PeerReleases;
+  readonly presence: PeerPresence;
   readonly attachments: ClientRecords;
   /** The bytes of writes that the gateways of all volumes hold. */
   readonly kept: { bytes: number };
@@ -161,9 +161,9 @@ export class Uplink {
     if (this.stream !== null || map === undefined) return;
     const before = this.aloneMs;
     this.aloneMs += elapsedMs;
-    const cutOffMs = Math.min(this.aloneMs, nowMs - node.releases.heardMs);
+    const cutOffMs = Math.min(this.aloneMs, nowMs - node.presence.heardMs);
     if (this.away === "no" && cutOffMs >= AWAY_FACTOR * leaseMs) this.away = "cut off";
-    if (Math.floor(this.aloneMs / leaseMs) > Math.floor(before / leaseMs)) node.releases.listen();
+    if (Math.floor(this.aloneMs / leaseMs) > Math.floor(before / leaseMs)) node.presence.listen();
     if (Math.floor(this.aloneMs / pingMs) > Math.floor(before / pingMs)) {
       node.wake(map);
       node.refresh();

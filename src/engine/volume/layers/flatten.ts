@@ -122,7 +122,7 @@ export class Flattener {
     const bytes = this.left.blocks * BLOCK_BYTES;
     if (bytes <= 0) return true;
     const nodes = peers.filter(({ isReadable }) => isReadable).map((peer) => peer.node);
-    const full = yield* node.releases.withoutSpace(nodes, bytes);
+    const full = yield* node.presence.withoutSpace(nodes, bytes);
     // A node's space is that of all its disks, and a mirror is on one of them.
     if (full.length === 0 && this.mover.stepBlocks() > 0) {
       this.shortSinceMs = null;

@@ -202,7 +202,7 @@ export function* flattenVolume({
   } catch (error) {
     if (!(error instanceof EngineError) || error.code !== "VOLUME_SUSPENDED") throw error;
     // On a full disk a new clone's mirror does not even open, so no owner can say that.
-    const full = yield* node.releases.withoutSpace(cleanNodes(map), 0);
+    const full = yield* node.presence.withoutSpace(cleanNodes(map), 0);
     throw full.length === 0 ? error : noRoomError(name, full, "its snapshot's data");
   }
 }

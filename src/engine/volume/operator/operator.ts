@@ -25,7 +25,7 @@ import {
   stayingMembers,
   whyCannotServe,
 } from "../placement.ts";
-import { isUp } from "../releases.ts";
+import { isUp } from "../presence.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "../status.ts";
 import {
   callPaxos,
@@ -72,7 +72,7 @@ export function* createVolume(
   const before = maps.find(({ name }) => name === draft.name);
   if (restore !== undefined && before && (yield* isRestoring({ node, timeoutMs }, before, restore)))
     return null;
-  const presences = yield* node.releases.surveyForChange(timeoutMs);
+  const presences = yield* node.presence.surveyForChange(timeoutMs);
   const { places } = host.layout();
   const first = newMap(host.random(), draft, rankForMirrors({ maps, presences, places }));
   const scheduled = withSchedule(first, draft.snapshotSchedule);
@@ -201,7 +201,7 @@ export function* editVolume(
   // A claim would shut the restore out.
   if (asked.kind === "set" && (asked.claim != null || asked.claimOrigin !== undefined))
     yield* requireRestored({ node, name, timeoutMs });
-  const presences = yield* node.releases.surveyForChange(timeoutMs);
+  const presences = yield* node.presence.surveyForChange(timeoutMs);
   // A mirror that goes with its node is no sign that the volume wants fewer.
   const goesWithNode =
     asked.kind === "remove" &&
@@ -226,7 +226,7 @@ export function* editVolume(
         return unusedStatus(found, host, { presences, hasQuorum: true });
       }
     } else {
-      const presence = yield* node.releases.probe(map.owner as NodeId);
+      const presence = yield* node.presence.probe(map.owner as NodeId);
       const leftMs = Math.max(OWNER_CALL_MS, untilMs - host.monotonicMs());
       const reply =
         presence === "down"
@@ -274,7 +274,7 @@ export function* listVolumes(node: VolumeNode): Task<VolumeStatus[]> {
   yield* until((done) => node.refresh(done));
   const unused = node.maps().filter(({ epoch }) => epoch === 0);
   function* unusedStatuses(): Task<VolumeStatus[]> {
-    const presences = yield* node.releases.survey([...new Set(unused.flatMap(cleanNodes))]);
+    const presences = yield* node.presence.survey([...new Set(unused.flatMap(cleanNodes))]);
     const facts = { presences, hasQuorum: node.isCurrent };
     return unused.map((map) => unusedStatus(map, node.host, facts));
   }

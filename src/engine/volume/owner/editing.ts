@@ -72,10 +72,10 @@ const stayingIn = ({ peers }: OwnerState, next: VolumeMap): Peer[] =>
   peers.filter((peer) => peer.isReadable && isIn(next, peer));
 
 function* checkRoom(state: OwnerState, node: string): Task {
-  const { releases } = state.node;
-  yield* releases.probe(node as NodeId);
+  const { presence } = state.node;
+  yield* presence.probe(node as NodeId);
   const bytes = state.allocatedBytes() ?? 0;
-  if (!releases.hasSpace(node, bytes))
+  if (!presence.hasSpace(node, bytes))
     throw new EngineError(
       "VOLUME_CONFLICT",
       `${node} has no room for the ${bytes} bytes of ${state.map.name}`,

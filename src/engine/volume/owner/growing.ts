@@ -49,9 +49,9 @@ export class MirrorGrower {
   private *addition(): Task<MapEdit | null> {
     const { state } = this.owner;
     const { host, node } = state;
-    const presences = yield* node.releases.survey();
+    const presences = yield* node.presence.survey();
     const spare = nodesToGrowOn(state.map, host, { maps: node.maps(), presences }).find((each) =>
-      node.releases.hasSpace(each, state.allocatedBytes() ?? 0),
+      node.presence.hasSpace(each, state.allocatedBytes() ?? 0),
     );
     return spare === undefined ? null : { kind: "grow", node: spare };
   }

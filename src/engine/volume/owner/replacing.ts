@@ -32,12 +32,12 @@ function reasonFor(owner: OwnerState, peer: Peer): string | null {
 
 export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replicator): Task {
   const { host, node } = owner;
-  const presences = yield* node.releases.survey();
+  const presences = yield* node.presence.survey();
   yield* awaitIdleMap(owner);
   const { map } = owner;
   const sites = { maps: node.maps(), presences, places: host.layout().places };
   const spare = spareNodesFor(map, [peer.node], sites).find((each) =>
-    node.releases.hasSpace(each, owner.allocatedBytes() ?? 0),
+    node.presence.hasSpace(each, owner.allocatedBytes() ?? 0),
   );
   const reason = owner.peers.includes(peer) ? reasonFor(owner, peer) : null;
   if (spare === undefined || reason === null)

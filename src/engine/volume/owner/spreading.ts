@@ -83,13 +83,13 @@ export class ZoneSpreader {
   private *begin(): Task {
     const { state } = this.owner;
     const { host, node } = state;
-    const presences = yield* node.releases.survey();
+    const presences = yield* node.presence.survey();
     yield* awaitIdleMap(state);
     const { map } = state;
     const layout = host.layout();
     const spares = spareNodesFor(map, [], { maps: node.maps(), presences, places: layout.places });
     const roomy = spares.filter((each) =>
-      node.releases.hasSpace(each, state.allocatedBytes() ?? 0),
+      node.presence.hasSpace(each, state.allocatedBytes() ?? 0),
     );
     const move = this.isDue() ? pickZoneMove(map, roomy, layout) : null;
     if (move === null) return;

@@ -12,8 +12,8 @@ import type { VolumeHost } from "../host.ts";
 import { headChain, type LayerChain, SINGLE_LAYER, treeOf } from "../layers/tree.ts";
 import { cleanNodes } from "../map.ts";
 import type { Mirror } from "../mirror/mirror.ts";
+import type { PeerPresence } from "../presence.ts";
 import { flushQuorum } from "../quorums.ts";
-import type { PeerReleases } from "../releases.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import { Peer } from "./peer.ts";
 import { Window, type WindowShare } from "./window.ts";
@@ -22,7 +22,7 @@ import { Window, type WindowShare } from "./window.ts";
 export type OwnerNode = {
   readonly host: VolumeHost;
   readonly calls: VolumeCalls;
-  readonly releases: PeerReleases;
+  readonly presence: PeerPresence;
   /** The total bytes of transactions in flight, over all volumes of this worker thread. */
   readonly windows: { bytes: number };
   localMirror(name: string): Mirror | undefined;

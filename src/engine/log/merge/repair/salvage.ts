@@ -21,15 +21,27 @@ import { unsignedReceipts } from "./storage-rows.ts";
 export type IntactRows = Iterable<readonly [key: Uint8Array, value: Uint8Array]>;
 
 const BATCH_BYTES_MAX = 4 * 1_024 * 1_024;
-/** The key tags of entries, tiles, the edge, the copy's sizes, and checkpoints. */
-const TREE_TAGS = "aboteyghp";
+const ANY_LOG = new Uint8Array(8);
+const EDGE_TAG = keyTagOf(logKeys.edge(ANY_LOG));
+/** The key tags of the rows that make up the tree. */
+const TREE_TAGS: readonly string[] = [
+  logKeys.tail(ANY_LOG, 0),
+  logKeys.bundle(ANY_LOG, 0),
+  logKeys.order(ANY_LOG, 0),
+  logKeys.tile(ANY_LOG, 1, 0),
+  logKeys.edge(ANY_LOG),
+  logKeys.copy(ANY_LOG),
+  logKeys.cosigned(ANY_LOG),
+  logKeys.head(ANY_LOG, 0),
+  logKeys.published(ANY_LOG),
+].map(keyTagOf);
 
 /** Copies the tree's intact rows into the new database. Throws UNAVAILABLE if they end before `signedSize`. */
 export function* salvageTree(run: RepairRun, rows: IntactRows, signedSize: number): Task {
   const { log } = run.config;
   let endSize = 0;
   yield* copyRows(run, rows, (key, value) => {
-    if (keyTagOf(key) === "e") endSize = readU64be(value) ?? 0;
+    if (keyTagOf(key) === EDGE_TAG) endSize = readU64be(value) ?? 0;
     return TREE_TAGS.includes(keyTagOf(key)) ? [{ op: "put", key, value }] : [];
   });
   const hasEnd = run.read((snap) => new LogReader(snap, log).hashAt(Math.max(0, signedSize - 1)));

@@ -24,8 +24,11 @@ export async function* readCapturePart(
 ): AsyncGenerator<Uint8Array> {
   // Other users can see arguments, so the key goes through stdin.
   const child = Bun.spawn(selfCommand("capture-part", dir, part), {
-    ...{ stdin: Uint8Array.fromHex(key), stdout: "pipe", stderr: "ignore" },
-    ...{ env: { ...helperEnvironment(), BUN_FEATURE_FLAG_NO_ORPHANS: "1" }, signal },
+    stdin: Uint8Array.fromHex(key),
+    stdout: "pipe",
+    stderr: "ignore",
+    env: { ...helperEnvironment(), BUN_FEATURE_FLAG_NO_ORPHANS: "1" },
+    signal,
     killSignal: "SIGKILL",
   });
   const reader = child.stdout.getReader();

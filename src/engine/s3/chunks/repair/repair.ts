@@ -88,7 +88,7 @@ export type FileOfRow = ChunkFile<Chunk>;
 type Parts = {
   readonly deps: S3Deps;
   readonly placement: Placement;
-  readonly sessions: ChunkIdAllocator;
+  readonly chunkIds: ChunkIdAllocator;
   readonly store: ChunkStore;
   readonly mover: Pick<ChunkMover, "transferCount">;
 };
@@ -103,7 +103,7 @@ export class Repairer {
   onMissing: (chunk: Chunk) => void = () => {};
   private readonly deps: S3Deps;
   private readonly placement: Placement;
-  private readonly sessions: ChunkIdAllocator;
+  private readonly chunkIds: ChunkIdAllocator;
   private readonly store: ChunkStore;
   private readonly mover: Parts["mover"];
   /** Copies that this node should have and could not make. `retryFailures` takes them in turn. */
@@ -116,10 +116,10 @@ export class Repairer {
   /** The fencing token of this process's latest `placed` command: a chunk ID that the commit floor can void. */
   private lastGuard: ChunkId | null = null;
 
-  constructor({ deps, placement, sessions, store, mover }: Parts) {
+  constructor({ deps, placement, chunkIds, store, mover }: Parts) {
     this.deps = deps;
     this.placement = placement;
-    this.sessions = sessions;
+    this.chunkIds = chunkIds;
     this.store = store;
     this.mover = mover;
     this.widening = new WideningGate({ deps, placement, store });
@@ -130,7 +130,7 @@ export class Repairer {
    * While one could, an unlisted copy must stay: the command would list a copy that is gone.
    */
   mayStillPlace(rows: S3Rows): boolean {
-    const boot = this.sessions.bootNumber;
+    const boot = this.chunkIds.bootNumber;
     if (boot === null || !rows.has(rowKeys.boot(boot))) return true;
     return this.lastGuard !== null && isCommittable(rows, this.lastGuard);
   }
@@ -451,7 +451,7 @@ export class Repairer {
     const { deps, placement } = this;
     const { id } = file.chunk;
     invariant(!this.isOwn(file), "only a node without a listed copy asks to be listed");
-    const guard = yield* this.sessions.open();
+    const guard = yield* this.chunkIds.open();
     invariant((this.lastGuard ?? "") < guard, "the floor passes the newest guard last");
     this.lastGuard = guard;
     const shard = shardPlaceOf(file.id);
@@ -460,7 +460,7 @@ export class Repairer {
     const [newest = file] = this.withNewestRows([file]);
     const hasShards = shard !== null || newest.chunk.shards.length > 0;
     const down = hasShards ? nodesOf(newest.chunk).filter((node) => placement.isDown(node)) : [];
-    yield* this.sessions.commit(
+    yield* this.chunkIds.commit(
       guard,
       commit(deps, { kind: "placed", guard, chunk: id, node: deps.self, replaces, shard, down }),
     );

@@ -68,8 +68,18 @@ export function currentSubscriber(rows: S3Rows, ref: SubscriberRef): Subscriber 
 }
 
 export const gapIn = (bucket: string, bucketId: number, stamp: number, timeMs: number): Change => ({
-  ...{ event: GAP_EVENT, bucket, bucketId, stamp, timeMs, by: "cairn" },
-  ...{ key: "", versionId: "", size: 0, etag: "", headers: [], via: null },
+  event: GAP_EVENT,
+  bucket,
+  bucketId,
+  stamp,
+  timeMs,
+  by: "cairn",
+  key: "",
+  versionId: "",
+  size: 0,
+  etag: "",
+  headers: [],
+  via: null,
 });
 
 /** Reads a page of the changes from `cursor` on. One gap takes the place of those that are no longer kept. */

@@ -79,7 +79,14 @@ export function recordChange(
       if (mark) headers.push({ name: REPLACED_HEADER, value: String(mark.writtenMs) });
     }
     append(rows, feed, head, {
-      ...{ event, bucket: bucketName, bucketId: bucket.id, key, size, etag, stamp, timeMs },
+      event,
+      bucket: bucketName,
+      bucketId: bucket.id,
+      key,
+      size,
+      etag,
+      stamp,
+      timeMs,
       versionId: bucket.versioning === "" ? "" : versionIdOf(version),
       headers,
       by: trail.by,

@@ -14,7 +14,7 @@ export type Presence = "up" | "stopping" | "down";
 
 export const isUp = (presence: Presence | undefined): boolean => presence === "up";
 
-export class PeerReleases {
+export class PeerPresence {
   /** When another member last answered a probe. */
   heardMs = 0;
   private readonly host: VolumeHost;
