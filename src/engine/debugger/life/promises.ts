@@ -27,7 +27,7 @@ const ADVISED_LINE =
 function shows({ output, code }: LineResult, { content, doubts }: Note): boolean {
   const words = ` ${output.replaceAll(/[^\w]+/g, " ")} `;
   return [content, ...doubts].some((each) =>
-    each === null ? code === "NOT_FOUND" : code === null && words.includes(` ${each} `),
+    each === null ? code === "NOT_FOUND" : words.includes(` ${each} `),
   );
 }
 
@@ -74,8 +74,8 @@ export function endAccidents(life: Life, lines = life.repairs): void {
 }
 
 /** Lets health notice what has happened. A removal that was committed but not acknowledged is run again. */
-function settle(life: Life): void {
-  life.type(NOTICE);
+function settle(life: Life, pause = NOTICE): void {
+  life.type(pause);
   const listed = life.health.nodes.map(({ id }) => id);
   for (const id of life.members.filter((each) => listed.length > 0 && !listed.includes(each)))
     if (life.lines.some((line) => line.startsWith(`node remove ${id}`)))
@@ -85,7 +85,8 @@ function settle(life: Life): void {
 /** Returns what health says once it can know everything, or null if it cannot. Nodes stay down, and disks full. */
 export function settledHealth(life: Life): Assessment | null {
   endAccidents(life);
-  settle(life);
+  // A short pause finds a cluster that is still refilling or resyncing.
+  settle(life, life.pick("sleep 1ms", "sleep 100ms", NOTICE));
   if (life.hasHiddenDamage) {
     life.hasHiddenDamage = life.type("scrub").code !== null;
     life.type(NOTICE);

@@ -10,9 +10,9 @@ import { endAccidents, isSurvived, settledHealth, suffer } from "./promises.ts";
 const MEMBERS_MAX = 7;
 export const ZONES = ["x", "y", "z"];
 
-/** Runs a command to its end, or lets the next steps meet it halfway. */
+/** Runs a command to its end, cuts it short, or lets the next steps meet it halfway. */
 const command = (life: Life, line: string): unknown =>
-  life.type(`${line}${life.pick("", "", " start")}`);
+  life.type(`${line} ${life.pick("timeout=5s", "timeout=5s", "timeout=30ms", "start", "start")}`);
 
 const dataDirsOf = ({ sim }: Life, id: NodeId): readonly string[] =>
   sim.store.scenario.world.drivesOf(id).config.dirs;
@@ -38,7 +38,8 @@ function loss(life: Life, kind: "node" | "nodes" | "zone" | "disk" | "bit"): voi
   const [dir] = dataDirsOf(life, id);
   if (kind === "zone" && zone !== undefined) suffer(life, lose(zone.nodes));
   else if (!isSurvived(health, lost)) return;
-  else if (kind === "disk" && dir !== undefined) suffer(life, [`data-disk ${id} ${dir} replace`]);
+  else if (kind === "disk" && dir !== undefined)
+    suffer(life, [`data-disk ${id} ${dir} replace`, "sleep 2s"]);
   else if (kind === "bit") {
     life.hasHiddenDamage = true;
     suffer(life, [life.pick(`damage o${life.below(5)} ${id}`, `mirror ${id} rot 0`)]);
@@ -68,7 +69,8 @@ function changeDisks(life: Life): void {
   const isListed = dataDirsOf(life, id).includes(dir);
   const disk = `data-disk ${id} ${dir}`;
   if (!isListed) life.type(`${disk} list`);
-  else if (life.pick(true, false)) lasting(life, `${disk} unmount`, `${disk} mount`);
+  else if (life.pick(true, false))
+    lasting(life, `${disk} ${life.pick("unmount", "fail")}`, `${disk} mount`);
   else life.type(life.pick(`${disk} unlist`, `data-disk ${id} / unlist`));
 }
 
@@ -80,8 +82,9 @@ function changeMirrors(life: Life): void {
     `volume mirror remove ${volume} ${from}`,
     `volume set ${volume} mirrors=${2 + life.below(3)}`,
     `volume flatten ${volume}`,
+    `volume resize ${volume} size=${64 + life.fresh()}M`,
   ];
-  command(life, life.pick(...lines));
+  life.type(`${life.pick(...lines)}${life.pick("", " start")}`);
 }
 
 function changeRole(life: Life): void {
@@ -89,11 +92,19 @@ function changeRole(life: Life): void {
   command(life, `node role ${life.anyMember()} ${edit}`);
 }
 
+/** Only one clock may be wrong, so it is always that of the first founder. */
+function setClockWrong(life: Life): void {
+  const [ahead, back] = ["clock a 5m", "clock a back 5m"];
+  if (life.repairs.has(ahead) || life.repairs.has(back)) return;
+  if (life.pick(true, false)) lasting(life, ahead, back);
+  else lasting(life, back, ahead);
+}
+
 /** Gives one node an accident that lasts. */
 const accident =
-  (linesOf: (id: NodeId) => readonly [line: string, repair: string]) =>
+  (linesOf: (id: NodeId, life: Life) => readonly [line: string, repair: string]) =>
   (life: Life): void =>
-    lasting(life, ...linesOf(life.anyMember()));
+    lasting(life, ...linesOf(life.anyMember(), life));
 
 export const OPERATOR_STEPS: Readonly<Record<string, (life: Life) => unknown>> = {
   restart: (life) => life.type(`restart ${life.via()}`),
@@ -105,23 +116,37 @@ export const OPERATOR_STEPS: Readonly<Record<string, (life: Life) => unknown>> =
   remove: (life) => command(life, `node remove ${life.anyMember()}`),
   role: changeRole,
   zone: (life) => life.type(`node zone ${life.anyMember()} ${life.pick(...ZONES)}`),
-  promote: (life) => command(life, `log promote ${life.via()} timeout=10s`),
+  promote: (life) => command(life, `log promote ${life.via()}`),
   finalize: (life) => life.type("node finalize"),
   coding: (life) => life.type(`coding ${life.pick("on", "on", "off")} via=${life.via()}`),
   class: (life) => life.type(`class docs ${life.pick("standard", "reduced")} via=${life.via()}`),
-  upkeep: (life) => life.type(life.pick("gc", "scrub", "paxos trim")),
+  upkeep: (life) => life.type(life.pick("gc", "scrub", "paxos trim", `sync force ${life.via()}`)),
   disks: changeDisks,
   mirrors: changeMirrors,
 };
 
 export const ACCIDENTS: Readonly<Record<string, (life: Life) => unknown>> = {
   crash: (life) => life.type(`crash ${life.via()} keep=random`),
+  "crash in a write": (life) =>
+    lasting(
+      life,
+      `crash ${life.via()} at=commit nth=${1 + life.below(4)} keep=random`,
+      "crash off",
+    ),
+  "failed flush": accident((id) => [`disk ${id} fail`, `disk ${id} fail next=0`]),
+  router: (life) => life.type("restart-router"),
+  clock: setClockWrong,
+  "one-way cut": (life) =>
+    lasting(life, `partition ${life.anyMember()}→${life.anyMember()}`, "heal"),
   outage: (life) => ["crash all keep=random", "start all"].map((line) => life.type(line)),
   pause: accident((id) => [`pause ${id}`, `resume ${id}`]),
   suspend: accident((id) => [`suspend ${id}`, `resume ${id}`]),
   cut: (life) => life.members.length > 1 && lasting(life, `partition ${life.anyMember()}`, "heal"),
   stall: accident((id) => [`disk ${id} pause`, `disk ${id} resume`]),
-  "full store": accident((id) => [`disk ${id} full`, `disk ${id} free`]),
+  "full store": accident((id, life) => [
+    `disk ${id} ${life.pick("full", "store-full")}`,
+    `disk ${id} free`,
+  ]),
   "full mirrors": accident((id) => [`mirror ${id} full`, `mirror ${id} resume`]),
   "full chunks": (life) => limitSpace(life, life.anyMember(), "full"),
   "lost node": (life) => loss(life, "node"),
