@@ -40,6 +40,7 @@ async function ask(
     target: `/${url}`,
     headers: new Map(Object.entries({ host: "docs.s3.example", ...headers })),
     address,
+    port: "console",
     isSecure: true,
     tlsVersion: 1.3,
     isGone: () => false,
@@ -154,7 +155,7 @@ test("a step of a sign-in reaches no bucket, whatever it asks for", async () => 
   const { reached } = await ask("PUT", "sign-in?path=/bucket/key", {
     authorization: "Basic cHJveHk6",
   });
-  expect(reached).toMatchObject([{ method: "POST", target: "/", isFromConsole: true }]);
+  expect(reached).toMatchObject([{ method: "POST", target: "/", port: "console" }]);
   expect(Object.fromEntries(reached[0]!.headers)).toEqual({ host: "console" });
 });
 

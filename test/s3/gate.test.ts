@@ -34,7 +34,7 @@ function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
   };
   const gateway = new S3Gateway(options as unknown as GatewayOptions);
   // Behind the gate, this method is refused before anything is read.
-  const request = { method: "PATCH", target: "/docs", headers: new Map() };
+  const request = { method: "PATCH", target: "/docs", port: "s3", headers: new Map() };
   const status = async () => (await toPromise(gateway.answer(request as never)))?.status;
   const probe = async (name: string) =>
     (

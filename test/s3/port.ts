@@ -28,7 +28,7 @@ export async function listenS3(
   backlog = roomyBacklog(),
 ) {
   const server = new S3Server(() => handler, limits, backlog);
-  const serve = (client: MovedClient) => server.serve({ ...client, isConsole: false });
+  const serve = (client: MovedClient) => server.serve({ ...client, port: "s3" });
   const port = new LanePort({ at, entrance, connectionsMax: 4_096, serve });
   return {
     port: port.port,

@@ -34,6 +34,7 @@ const requestOf = (method: string, target: string, headers = {}): S3Request => (
   sendAhead: () => {},
   lane: null as never,
   isGone: () => false,
+  port: "s3",
   read: () => immediateTask(() => null),
 });
 const credentials = { accessKey: "KEY", secretKey: "secret" };

@@ -64,7 +64,7 @@ const gateway = new S3Gateway({
 } as unknown as GatewayOptions);
 function answer(request: ClientRequest) {
   const read = request.read.bind(request);
-  const asTasks = { lane: null, read: (offset: number) => taskOf(read(offset)) };
+  const asTasks = { lane: null, port: "s3", read: (offset: number) => taskOf(read(offset)) };
   return toPromise(gateway.answer(Object.assign(request, asTasks) as never));
 }
 const server = await listenS3({ host: "127.0.0.1", port: 0 }, { answer, failed() {} }, S3_LIMITS);

@@ -126,7 +126,7 @@ export class Bench {
     return JSON.parse(answer.text);
   }
 
-  async answer({ method, path, headers, body, host = "localhost", isFromConsole = undefined }) {
+  async answer({ method, path, headers, body, host = "localhost", port = "s3" }) {
     const gateway = new S3Gateway({
       ...{ name: "a", reads: "linearizable", domain: null, signatureV2: true, minio: this.minio },
       signIn: this.signIn,
@@ -150,7 +150,7 @@ export class Bench {
           address: "127.0.0.1",
           isSecure: false,
           lane: null,
-          isFromConsole,
+          port,
         },
         headers: new Map(
           Object.entries({ host, "content-length": String(body.length), ...headers }),

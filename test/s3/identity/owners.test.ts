@@ -56,7 +56,7 @@ class Operator extends SignInBench {
       ...{ method, path: `/minio/admin/v3/${name}`, body: body && JSON.stringify(body) },
       headers: { "x-cairn-admin": "1" },
     });
-    return this.answer({ ...request, isFromConsole: true });
+    return this.answer({ ...request, port: "console" });
   }
 }
 

@@ -207,7 +207,7 @@ test("a web page can exchange a token and read a refusal, unless MinIO's origins
     );
   };
   expect(await answers()).toEqual(["200 *", "200 *", "400 *"]);
-  expect(await answers({ isFromConsole: true })).toEqual(["403 none", "200 none", "400 none"]);
+  expect(await answers({ port: "console" })).toEqual(["403 none", "200 none", "400 none"]);
   bench.minio = { origins: [origin] };
   expect(await answers()).toEqual([`200 ${origin}`, `200 ${origin}`, `400 ${origin}`]);
   bench.minio = { origins: ["https://other.test"] };
@@ -386,7 +386,7 @@ test("a sign-out needs its proof, ends one key, and leaves no row after the key'
     signOutProofOf(openSession(bench.editor.keyring, accessKey, token));
   const signOut = async (keys, Proof = proofOf(keys)) => {
     const form = { Action: "SignOut", AccessKey: keys.accessKey, Token: keys.token, Proof };
-    return (await bench.answer({ ...webRequest(form), isFromConsole: true })).code;
+    return (await bench.answer({ ...webRequest(form), port: "console" })).code;
   };
   expect([await signOut(own, proofOf(other)), await bench.code(own)]).toEqual([
     "AccessDenied",
@@ -411,8 +411,7 @@ test("a closed tab's key ends after its grace, and only until then can a tab tak
     for (const Action of actions) {
       const form = { Action, AccessKey: keys.accessKey, Token: keys.token, Proof };
       if (typeof Action === "number") bench.aheadMs += Action;
-      else
-        expect((await bench.answer({ ...webRequest(form), isFromConsole: true })).code).toBe("ok");
+      else expect((await bench.answer({ ...webRequest(form), port: "console" })).code).toBe("ok");
     }
     return bench.code(keys);
   };

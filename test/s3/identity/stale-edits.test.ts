@@ -23,7 +23,7 @@ class Page extends Bench {
       ...{ method, path: `/minio/admin/v3/${name}`, body: body && JSON.stringify(body) },
       headers: { "x-cairn-admin": "1", ...(digest && { "x-cairn-if-setting": digest }) },
     });
-    return this.answer({ ...request, isFromConsole: true });
+    return this.answer({ ...request, port: "console" });
   }
 
   async outcome(line: string, digest?: string, body?: object): Promise<string> {

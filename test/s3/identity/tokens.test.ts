@@ -139,8 +139,8 @@ test("the console's sign-in needs its own state and verifier, and gives every ro
     endpoints.map((it) => [`${it}_endpoint`, `${maker.url}/${it}`]),
   );
   maker.metadata.id_token_signing_alg_values_supported = ["ES256"];
-  const ask = (form, isFromConsole = true) => bench.answer({ ...webRequest(form), isFromConsole });
-  expect((await ask({ Action: "ListIssuers" }, false)).code).toBe("NotImplemented");
+  const ask = (form, port = "console") => bench.answer({ ...webRequest(form), port });
+  expect((await ask({ Action: "ListIssuers" }, "s3")).code).toBe("NotImplemented");
   expect(JSON.parse((await ask({ Action: "ListIssuers" })).text).issuers).toEqual([
     { name: "corp", label: "corp" },
   ]);

@@ -7,20 +7,11 @@ import { EngineError } from "../../base/errors.ts";
 import { requestCluster } from "../../client/ask-in-turn.ts";
 import type { S3ClientRequest } from "../../client/s3.ts";
 import { UNFINISHED_TAG } from "../../health/unfinished.ts";
-import {
-  getOwnership,
-  getPublicAccessBlock,
-  UNKNOWN_KEYS_HEADER,
-} from "../../s3/api/access/policy-operations.ts";
+import { UNKNOWN_KEYS_HEADER } from "../../s3/api/access/policy-operations.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PUBLIC_OBJECTS_HEADER } from "../../s3/api/buckets/bucket.ts";
-import { getCors } from "../../s3/api/buckets/cors.ts";
-import { getLifecycle } from "../../s3/api/buckets/lifecycle.ts";
-import type { SettingCall } from "../../s3/api/call.ts";
-import { getBucketEncryption } from "../../s3/api/data/encryption.ts";
+import { SETTING_OPERATIONS } from "../../s3/api/buckets/setting-operations.ts";
 import { configurationXml } from "../../s3/api/lock/operations.ts";
-import { getBucketTagging } from "../../s3/api/objects/attributes.ts";
-import type { SettingName } from "../../s3/metadata/schema.ts";
 import { type RetentionRule, rowKeys } from "../../s3/metadata/schema.ts";
 import { usageOf } from "../../s3/metadata/usage.ts";
 import {
@@ -32,23 +23,13 @@ import {
   ownershipOf,
   policyTextOf,
 } from "../../s3/policy/settings.ts";
-import type { S3Response } from "../../s3/protocol/request.ts";
+import { BUCKET_SETTINGS, ORDERED_SETTINGS } from "../../s3/protocol/bucket-settings.ts";
 import type { GatewayFailover } from "./any-gateway.ts";
 import type { SavedBucket } from "./saved-bucket.ts";
 import type { RestoreDestination } from "./volume.ts";
 
-/** The query parameter and the renderer of each setting. `restoreBucketSettings` sets the ACL and the policy itself. */
-const SETTINGS: Record<
-  Exclude<SettingName, "acl" | "policy">,
-  readonly [query: string, render: (call: SettingCall) => S3Response]
-> = {
-  cors: ["cors", getCors],
-  lifecycle: ["lifecycle", getLifecycle],
-  encryption: ["encryption", getBucketEncryption],
-  ownership: ["ownershipControls", getOwnership],
-  tagging: ["tagging", getBucketTagging],
-  publicAccessBlock: ["publicAccessBlock", getPublicAccessBlock],
-};
+/** The settings that are copied as their documents. A restore may have to narrow the other two. */
+const COPIED_SETTINGS = ORDERED_SETTINGS.filter((name) => name !== "acl" && name !== "policy");
 const PRIVATE = element(
   "PublicAccessBlockConfiguration",
   leaf("IgnorePublicAcls", true),
@@ -156,8 +137,8 @@ export async function restoreBucketSettings(
 ): Promise<void> {
   const { gateway, cluster, name, timeoutMs, keepsAccess } = copy;
   /** Copies one setting to the new bucket, or deletes it there if the saved bucket lacks it. */
-  const restore = async (setting: keyof typeof SETTINGS): Promise<void> => {
-    const [query, render] = SETTINGS[setting];
+  const restore = async (setting: (typeof COPIED_SETTINGS)[number]): Promise<void> => {
+    const [query, render] = [BUCKET_SETTINGS[setting].resource, SETTING_OPERATIONS[setting].get];
     const headers = {};
     if (read((rows) => rows.has(rowKeys.setting(bucket.id, setting)))) {
       const { body = "" } = render({ bucket, read, responseHeaders: headers });
@@ -176,7 +157,7 @@ export async function restoreBucketSettings(
     ({ isSet } = await requestCluster(cluster, "POST /s3/quota", timeoutMs, {
       body: { bucket: name, quotaBytes },
     }));
-  for (const setting of Object.keys(SETTINGS) as (keyof typeof SETTINGS)[])
+  for (const setting of COPIED_SETTINGS)
     if (setting !== "publicAccessBlock") await restore(setting);
   const saved = read((rows) => policyTextOf(rows, bucket));
   const policy = saved === null || keepsAccess ? saved : denialsFor(name, saved);

@@ -1,28 +1,38 @@
 /**
  * Reads the settings of a bucket on both sides, and finds those that an import has to change.
  */
+
 import { lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
+import { BUCKET_SETTINGS, ORDERED_SETTINGS } from "../../s3/protocol/bucket-settings.ts";
 import { HttpRefusal, withRetries } from "../retry.ts";
 import type { S3Client, S3ClientRequest } from "../s3.ts";
 import { canonical, type ImportJob } from "./job.ts";
 import { stateDigestOf } from "./record.ts";
 
-/**
- * The sub-resources, in the order in which they are set. The public access block precedes the policy
- * that it restrains. Cairn refuses those that it lacks, which lists them as differences.
- */
+/** An import copies no ACLs, since they name the other store's accounts, and so does not turn them on either. */
+const IMPORTED = ORDERED_SETTINGS.filter((name) => name !== "acl" && name !== "ownership").map(
+  (name) => BUCKET_SETTINGS[name],
+);
+/** The sub-resources, in the order in which they are set. Cairn refuses those that it lacks, which lists them as differences. */
 export const SETTING_NAMES = [
-  ...["versioning", "object-lock", "encryption", "tagging", "cors", "lifecycle"],
-  ...["publicAccessBlock", "policy", "notification", "replication", "website", "logging"],
+  "versioning",
+  "object-lock",
+  ...IMPORTED.map(({ resource }) => resource),
+  "notification",
+  "replication",
+  "website",
+  "logging",
 ] as const;
 export type SettingName = (typeof SETTING_NAMES)[number];
 /** The document of each setting that a bucket has. */
 export type BucketSettings = Partial<Record<SettingName, string>>;
 
 /** The settings that say who may use a bucket. A change to them in Cairn outlasts a later run. */
-export const ACCESS_SETTINGS = ["cors", "publicAccessBlock", "policy"] as const;
+export const ACCESS_SETTINGS = IMPORTED.flatMap(({ resource, opens }) =>
+  opens === null ? [] : [resource],
+);
 /** The settings that follow the source when it drops them. The others may be the operator's own additions. */
 const DROPPED: readonly SettingName[] = ["tagging", "lifecycle", "policy"];
 /** The elements that say nothing about a setting's effect. */

@@ -31,7 +31,7 @@ export function forGateway(request: S3Request): S3Request {
   headers.delete("origin");
   // An Authorization header with a non-AWS scheme is meant for a proxy, and is dropped.
   if (headers.get("authorization")?.startsWith("AWS") === false) headers.delete("authorization");
-  return { ...request, headers, isFromConsole: true };
+  return { ...request, headers };
 }
 
 export async function relayS3(

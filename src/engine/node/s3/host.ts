@@ -140,8 +140,8 @@ export class S3Host {
   /** Opens the S3 port, before the store is open. */
   async listen(lanes: Lanes): Promise<void> {
     this.lanes = new S3Lanes(lanes, this.backlog, {
-      answer: (request, isConsole) =>
-        isConsole && this.console !== null
+      answer: (request) =>
+        request.port === "console" && this.console !== null
           ? this.answerConsole(request, this.console.parts)
           : this.answer(request),
       failed: (error) => this.failed(error),
@@ -169,7 +169,7 @@ export class S3Host {
       at: bindAddressOf(at),
       entrance,
       connectionsMax: CONNECTIONS_MAX,
-      serve: (client) => this.openLanes().serve({ ...client, isConsole: true }),
+      serve: (client) => this.openLanes().serve({ ...client, port: "console" }),
     });
     const parts: ConsoleParts = {
       about: () => ({
@@ -399,7 +399,7 @@ export class S3Host {
       at: bindAddressOf({ host, port: this.port }),
       entrance: this.hooks.entrance,
       connectionsMax: CONNECTIONS_MAX,
-      serve: (client) => this.openLanes().serve({ ...client, isConsole: false }),
+      serve: (client) => this.openLanes().serve({ ...client, port: "s3" }),
     });
     this.port = this.server.port;
   }

@@ -18,6 +18,7 @@ import type {
   XmlList,
   XmlListRoot,
 } from "../../s3/protocol/plans.ts";
+import type { GatewayPort } from "../../s3/protocol/request.ts";
 import type { SharedBacklog } from "./backlog.ts";
 import type { S3Client } from "./server.ts";
 
@@ -46,7 +47,7 @@ export type PackedRequestHead = readonly [
   address: string,
   tlsVersion: number | null,
   headers: readonly (readonly [string, string])[],
-  isConsole: boolean,
+  port: GatewayPort,
 ];
 
 export type S3MainCalls = {

@@ -21,6 +21,7 @@ import { ChunkLane, type IoByteCounts, type LaneDeps } from "../../s3/chunks/lan
 import { loadChecksums } from "../../s3/protocol/checksums.ts";
 import { S3Error } from "../../s3/protocol/errors.ts";
 import type { ReadPlan, ResponseHead } from "../../s3/protocol/plans.ts";
+import type { GatewayPort } from "../../s3/protocol/request.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import { limitUnsentBytes } from "../http/unsent-limit.ts";
@@ -96,7 +97,7 @@ export class S3Lane {
     this.main.serve<S3LaneCalls>({
       openClients: (shared) => {
         const backlog = new Backlog(shared, options.mark);
-        const servers = new S3Servers((isConsole) => this.newHandler(isConsole), backlog);
+        const servers = new S3Servers((port) => this.newHandler(port), backlog);
         this.clients = { backlog, servers };
       },
       openChunks: (traffic) => {
@@ -190,7 +191,7 @@ export class S3Lane {
     return open.request;
   }
 
-  private newHandler(isConsole: boolean): S3Handler {
+  private newHandler(port: GatewayPort): S3Handler {
     let last: Open | null = null;
     let smallRun = 0;
     return {
@@ -198,17 +199,17 @@ export class S3Lane {
         smallRun = last?.hasJob === false && request.isSmall ? smallRun + 1 : 0;
         if (smallRun >= SMALL_RUN_MAX && !request.isSecure) return null;
         last = { request, response: Promise.withResolvers(), hasJob: false };
-        return this.answer(last, isConsole);
+        return this.answer(last, port);
       },
       failed: (error) => this.failed(error),
     };
   }
 
-  private answer(open: Open, isConsole: boolean): Promise<ClientResponse> {
+  private answer(open: Open, port: GatewayPort): Promise<ClientResponse> {
     const { request } = open;
     const { method, target, address, tlsVersion, headers } = request;
     const id = ++this.lastRequest;
-    const head: PackedRequestHead = [method, target, address, tlsVersion, [...headers], isConsole];
+    const head: PackedRequestHead = [method, target, address, tlsVersion, [...headers], port];
     this.open.set(id, open);
     request.onGone = () => this.open.has(id) && this.main.notify("gone", id);
     this.main.notify("request", id, JSON.stringify(head), request.peekArrived());

@@ -13,7 +13,7 @@ import { type Future, immediateTask, taskOf, toPromise } from "../../host/task.t
 import type { LaneChunkCalls, MainChunkCalls } from "../../s3/chunks/lane.ts";
 import type { ChunkWorker, ChunkWorkers } from "../../s3/chunks/storage/store.ts";
 import type { LaneJobs, ResponseHead } from "../../s3/protocol/plans.ts";
-import type { S3Request, S3Response } from "../../s3/protocol/request.ts";
+import type { GatewayPort, S3Request, S3Response } from "../../s3/protocol/request.ts";
 import { limitUnsentBytes } from "../http/unsent-limit.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedChannel } from "../link/channel.ts";
@@ -33,7 +33,7 @@ const LATE_MS = 1_000;
 
 export type GatewayHooks = {
   /** Handles an S3 request. Returns null if it needs a worker thread and has not been given one. */
-  answer(request: S3Request, isConsole: boolean): Promise<S3Response | null>;
+  answer(request: S3Request): Promise<S3Response | null>;
   failed(error: unknown): void;
 };
 
@@ -55,7 +55,7 @@ export class S3Lanes implements LaneJobs {
 
   constructor(lanes: Lanes, backlog: Backlog, hooks: GatewayHooks) {
     this.backlog = backlog;
-    this.servers = new S3Servers((isConsole) => this.newHandler(isConsole), backlog);
+    this.servers = new S3Servers((port) => this.newHandler(port), backlog);
     this.lanes = lanes;
     this.hooks = hooks;
     this.joined = [new JoinedLane(lanes.first, backlog, hooks)];
@@ -122,10 +122,10 @@ export class S3Lanes implements LaneJobs {
     ]);
   }
 
-  private newHandler(isConsole: boolean): S3Handler {
+  private newHandler(port: GatewayPort): S3Handler {
     const { hooks } = this;
     return {
-      answer: (request) => (request.isSmall ? hooks.answer(withoutLane(request), isConsole) : null),
+      answer: (request) => (request.isSmall ? hooks.answer(withoutLane(request, port)) : null),
       failed: (error) => hooks.failed(error),
     };
   }
@@ -155,7 +155,8 @@ export class S3Lanes implements LaneJobs {
   }
 }
 
-const withoutLane = (request: ClientRequest): S3Request => ({
+const withoutLane = (request: ClientRequest, port: GatewayPort): S3Request => ({
+  port,
   method: request.method,
   target: request.target,
   headers: new Map(request.headers),
@@ -213,36 +214,34 @@ class JoinedLane {
 
   private async answer(
     id: number,
-    [method, target, address, tlsVersion, headers, isConsole]: PackedRequestHead,
+    [method, target, address, tlsVersion, headers, port]: PackedRequestHead,
     arrived: Uint8Array | null,
   ): Promise<void> {
     const { pipe } = this;
     const open: Open = { isGone: false };
     this.open.set(id, open);
-    const response = await this.hooks.answer(
-      {
-        method,
-        target,
-        headers: new Map(headers),
-        address,
-        isSecure: tlsVersion !== null,
-        tlsVersion,
-        isGone: () => open.isGone,
-        sendAhead: (head, text) => pipe.notify("sendAhead", id, head, text),
-        read: (offset) =>
-          arrived === null
-            ? unwrapS3Outcome(pipe.call("read", id, offset))
-            : immediateTask(() => pieceAt(arrived, offset)),
-        lane: {
-          store: (...job) => unwrapS3Outcome(pipe.call("store", id, ...job)),
-          download: (head, plan, ended) => {
-            open.ended = ended;
-            return unwrapS3Outcome(pipe.call("download", id, textOf(head), plan));
-          },
+    const response = await this.hooks.answer({
+      method,
+      target,
+      port,
+      headers: new Map(headers),
+      address,
+      isSecure: tlsVersion !== null,
+      tlsVersion,
+      isGone: () => open.isGone,
+      sendAhead: (head, text) => pipe.notify("sendAhead", id, head, text),
+      read: (offset) =>
+        arrived === null
+          ? unwrapS3Outcome(pipe.call("read", id, offset))
+          : immediateTask(() => pieceAt(arrived, offset)),
+      lane: {
+        store: (...job) => unwrapS3Outcome(pipe.call("store", id, ...job)),
+        download: (head, plan, ended) => {
+          open.ended = ended;
+          return unwrapS3Outcome(pipe.call("download", id, textOf(head), plan));
         },
       },
-      isConsole,
-    );
+    });
     invariant(response !== null, "a request that has a lane gets its response");
     if (response.download !== undefined) return;
     this.open.delete(id);

@@ -4,6 +4,7 @@
  */
 
 import { adoptSocket, detachSocket } from "../../os/move-socket.ts";
+import type { GatewayPort } from "../../s3/protocol/request.ts";
 import { UnreadAnswers } from "../http/client-memory.ts";
 import { refuseIfPlain } from "../http/plain-refusal.ts";
 import { startTls } from "../http/tls-sessions.ts";
@@ -15,15 +16,14 @@ import { S3_LIMITS, S3Connection, type S3Handler, type S3Limits } from "./connec
 const CHECKS_PER_DEADLINE = 4;
 
 export type S3Client = MovedClient & {
-  /** Whether the client connected to the console's port. */
-  readonly isConsole: boolean;
+  readonly port: GatewayPort;
   /** The bytes already received, starting with the request that another thread declined. They are in the backlog. */
   unread?: Uint8Array | undefined;
   /** Whether the connection must close after its pending request, because the port has closed. */
   readonly isLast?: boolean;
 };
 
-type NewHandler = (isConsole: boolean) => S3Handler;
+type NewHandler = (port: GatewayPort) => S3Handler;
 type Served = { readonly connection: S3Connection; ended(): void };
 type Socket = Bun.Socket<Served | null>;
 
@@ -41,12 +41,12 @@ const handlers: Bun.SocketHandler<Served | null> = {
 };
 
 /** The handlers of a connection's raw bytes on a port with TLS, which look only at the first ones. */
-function beforeTls(isConsole: boolean): Bun.SocketHandler<Served | null> {
+function beforeTls(port: GatewayPort): Bun.SocketHandler<Served | null> {
   let isUnread = true;
   return {
     ...handlers,
     data: (raw, bytes) => {
-      if (isUnread) refuseIfPlain(raw, bytes, isConsole ? "json" : "s3");
+      if (isUnread) refuseIfPlain(raw, bytes, port === "console" ? "json" : "s3");
       isUnread = false;
     },
   };
@@ -70,7 +70,7 @@ export class S3Server {
 
   /** Serves a client's socket. Resolves to null when it closes, or to the client if it moves to another thread. */
   async serve(client: S3Client): Promise<S3Client | null> {
-    const { fd, pem, isConsole, isLast } = client;
+    const { fd, pem, port, isLast } = client;
     const { limits, connections, backlog } = this;
     const takeUnread = (): Uint8Array | undefined => {
       const { unread } = client;
@@ -78,7 +78,7 @@ export class S3Server {
       backlog.add(-(unread?.length ?? 0));
       return unread;
     };
-    const handler = this.newHandler(isConsole);
+    const handler = this.newHandler(port);
     let leaving: S3Client | null = null;
     const { promise, resolve } = Promise.withResolvers<void>();
     const open = (raw: Socket): void => {
@@ -89,7 +89,7 @@ export class S3Server {
       const leave = (rest: Uint8Array): void => {
         const moved = detachSocket(raw);
         if (moved === null) return;
-        leaving = { fd: moved, pem, isConsole, unread: rest };
+        leaving = { fd: moved, pem, port, unread: rest };
         backlog.add(rest.length);
         markTransferable(rest);
       };
@@ -118,7 +118,7 @@ export class S3Server {
         connection.take(Buffer.from(unread.buffer, unread.byteOffset, unread.length));
       if (this.isClosed || isLast === true) connection.stop();
     };
-    const first = pem === null ? handlers : beforeTls(isConsole);
+    const first = pem === null ? handlers : beforeTls(port);
     if (await adoptSocket<Served, "buffer">(fd, { ...first, open }, true)) await promise;
     else takeUnread();
     return leaving;

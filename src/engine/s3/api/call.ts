@@ -3,6 +3,7 @@
  * metadata of this node's replica, and the way to the leader and the chunk stores.
  */
 
+import type { Semaphore } from "../../base/semaphore.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
 import type { LogAccess } from "../../http/access.ts";
 import type { LargeRead } from "../../paxos/services/large-read.ts";
@@ -65,6 +66,10 @@ export type S3Services = DataPath & {
   readonly lanes: LaneJobs;
   /** Runs a large read off the main thread, on the newest chosen state. */
   large<Ask, Result>(read: LargeRead<Ask, Result>, ask: Ask): Task<Result>;
+  /** Whether reads wait for the leader's newest version. A request may ask for the other mode. */
+  readonly reads: "linearizable" | "local";
+  /** The slots for listings, which are taken before a request is authorised. */
+  readonly listings: Semaphore;
   readonly listBudget: ListBudget;
   readonly sizes: GatewaySizes;
   /** When the gateway first served, by the monotonic clock. */
@@ -103,6 +108,7 @@ export const ANONYMOUS: S3Caller = {
 
 const NO_REQUEST: Omit<S3Request, "headers"> = {
   ...{ method: "", target: "", address: "", isSecure: false, tlsVersion: null, lane: null },
+  port: "s3",
   isGone: () => false,
   sendAhead: () => {},
   read: () => immediateTask(() => null),

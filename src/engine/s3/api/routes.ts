@@ -5,19 +5,12 @@
 
 import type { SettingName } from "../metadata/schema.ts";
 import type { Action } from "../policy/actions.ts";
+import { BUCKET_SETTINGS, ORDERED_SETTINGS } from "../protocol/bucket-settings.ts";
 import { notImplemented, S3Error } from "../protocol/errors.ts";
 import type { RequestTarget } from "../protocol/request.ts";
 import { isRefusedParameter } from "../protocol/unsupported.ts";
-import { getAcl, putBucketAcl, putObjectAcl } from "./access/acl-operations.ts";
-import {
-  getOwnership,
-  getPolicy,
-  getPolicyStatus,
-  getPublicAccessBlock,
-  putOwnership,
-  putPolicy,
-  putPublicAccessBlock,
-} from "./access/policy-operations.ts";
+import { getAcl, putObjectAcl } from "./access/acl-operations.ts";
+import { getPolicyStatus } from "./access/policy-operations.ts";
 import { getAudit, getProof, putAudit } from "./audit/operations.ts";
 import {
   createBucket,
@@ -32,12 +25,11 @@ import {
   listBuckets,
   putVersioning,
 } from "./buckets/bucket.ts";
-import { getCors, preflight, putCors } from "./buckets/cors.ts";
+import { preflight } from "./buckets/cors.ts";
 import { ifSetting } from "./buckets/if-setting.ts";
-import { getLifecycle, putLifecycle } from "./buckets/lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./buckets/list.ts";
+import { SETTING_OPERATIONS } from "./buckets/setting-operations.ts";
 import type { S3Operation } from "./call.ts";
-import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
 import { listen } from "./events/listen.ts";
 import { getNotification, putNotification } from "./events/rules.ts";
 import {
@@ -55,7 +47,6 @@ import {
   putLockConfiguration,
   putRetention,
 } from "./lock/operations.ts";
-import { getBucketTagging, putBucketTagging } from "./objects/attributes.ts";
 import { putObject, uploadPart } from "./objects/copy.ts";
 import { FORCE_HEADER } from "./objects/forced-delete.ts";
 import { abortUpload, completeUpload, createUpload, listParts } from "./objects/multipart.ts";
@@ -86,6 +77,8 @@ export type S3Route = {
   readonly parameters: readonly string[];
   /** The conditional headers, and those of MinIO's extensions, that the route honours. */
   readonly conditions: readonly string[];
+  /** Whether the beginning of the path only looks like a bucket. */
+  readonly isAboutNoBucket?: true;
 };
 
 const route = (
@@ -112,24 +105,19 @@ const OF_READ = `${ON_VERSION} range if-range`;
 const OF_COPY = `x-amz-copy-source ${ON_VERSION.replaceAll("if-", "x-amz-copy-source-if-")}`;
 const OF_DELETE = `if-match x-amz-if-match-size x-amz-if-match-last-modified-time ${FORCE_HEADER}`;
 
-type Step = readonly [Action, S3Route["run"]];
-
-/** Get, put and delete one setting of a bucket. As in S3, deleting needs the action of putting. */
-const setting = (
-  resource: string,
-  name: SettingName,
-  title: string,
-  get: Step,
-  put: Step,
-): Record<string, S3Route> => ({
-  [`GET /bucket?${resource}`]: route(`Get${title}`, ...get),
-  [`PUT /bucket?${resource}`]: route(`Put${title}`, put[0], ifSetting(name, get[1], put[1])),
-  [`DELETE /bucket?${resource}`]: route(
-    `Delete${title}`,
-    put[0],
-    ifSetting(name, get[1], deleteSetting(name)),
-  ),
-});
+/** The routes that get, put and delete one setting of a bucket. */
+function settingRoutes(name: SettingName): [string, S3Route][] {
+  const { resource, title, actions } = BUCKET_SETTINGS[name];
+  const [getAction, putAction, deleteAction] = actions;
+  const { get, put } = SETTING_OPERATIONS[name];
+  const routes: [string, S3Route][] = [
+    [`GET /bucket?${resource}`, route(`Get${title}`, getAction, get)],
+    [`PUT /bucket?${resource}`, route(`Put${title}`, putAction, ifSetting(name, get, put))],
+  ];
+  if (deleteAction === undefined) return routes;
+  const remove = ifSetting(name, get, deleteSetting(name));
+  return [...routes, [`DELETE /bucket?${resource}`, route(`Delete${title}`, deleteAction, remove)]];
+}
 
 /** The routes, keyed by `METHOD /`, `METHOD /bucket` or `METHOD /bucket/key`, and `?subresource`. */
 export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
@@ -157,57 +145,8 @@ export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
     ),
     "GET /bucket?cairn-audit": route("GetBucketAudit", "key", getAudit),
     "PUT /bucket?cairn-audit": named("PutBucketAudit", putAudit),
-    "GET /bucket?acl": named("GetBucketAcl", getAcl),
-    "PUT /bucket?acl": named("PutBucketAcl", ifSetting("acl", getAcl, putBucketAcl)),
-    "GET /bucket?policy": named("GetBucketPolicy", getPolicy),
-    "PUT /bucket?policy": named("PutBucketPolicy", ifSetting("policy", getPolicy, putPolicy)),
-    "DELETE /bucket?policy": named(
-      "DeleteBucketPolicy",
-      ifSetting("policy", getPolicy, deleteSetting("policy")),
-    ),
     "GET /bucket?policyStatus": named("GetBucketPolicyStatus", getPolicyStatus),
-    ...setting(
-      "publicAccessBlock",
-      "publicAccessBlock",
-      "PublicAccessBlock",
-      ["GetBucketPublicAccessBlock", getPublicAccessBlock],
-      ["PutBucketPublicAccessBlock", putPublicAccessBlock],
-    ),
-    ...setting(
-      "ownershipControls",
-      "ownership",
-      "BucketOwnershipControls",
-      ["GetBucketOwnershipControls", getOwnership],
-      ["PutBucketOwnershipControls", putOwnership],
-    ),
-    ...setting(
-      "cors",
-      "cors",
-      "BucketCors",
-      ["GetBucketCORS", getCors],
-      ["PutBucketCORS", putCors],
-    ),
-    ...setting(
-      "lifecycle",
-      "lifecycle",
-      "BucketLifecycle",
-      ["GetLifecycleConfiguration", getLifecycle],
-      ["PutLifecycleConfiguration", putLifecycle],
-    ),
-    ...setting(
-      "tagging",
-      "tagging",
-      "BucketTagging",
-      ["GetBucketTagging", getBucketTagging],
-      ["PutBucketTagging", putBucketTagging],
-    ),
-    ...setting(
-      "encryption",
-      "encryption",
-      "BucketEncryption",
-      ["GetEncryptionConfiguration", getBucketEncryption],
-      ["PutEncryptionConfiguration", putBucketEncryption],
-    ),
+    ...Object.fromEntries(ORDERED_SETTINGS.flatMap(settingRoutes)),
     "GET /bucket?accelerate": named(
       "GetAccelerateConfiguration",
       getEmptySetting("AccelerateConfiguration"),

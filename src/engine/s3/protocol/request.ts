@@ -14,6 +14,8 @@ export const KEEP_HEADER = "x-cairn-keep";
 /** The value that the node gives that header if the replaced object has a customer's key. */
 export const KEEP_CUSTOMER_KEY = "customer-key";
 
+export type GatewayPort = "s3" | "console";
+
 export type S3Request = {
   readonly method: string;
   /** The path and query, as in the request line. */
@@ -26,8 +28,8 @@ export type S3Request = {
   readonly isSecure: boolean;
   /** The TLS version, such as 1.3, or null without TLS. */
   readonly tlsVersion: number | null;
-  /** Whether the console's port has passed the request on. */
-  readonly isFromConsole?: true;
+  /** The port to which the client has connected. */
+  readonly port: GatewayPort;
   /** Whether the client has closed the connection. */
   isGone(): boolean;
   /** Sends part of the body early, preceded by `head` the first time. The final response then adds only its body. */

@@ -2,14 +2,18 @@
  * Describes what a committed command has changed of anybody's rights, for the node's log. It names
  * keys, users and policies, and never gives a secret or a policy's text.
  */
+
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { AccessFields } from "../../http/access.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { groupRow, type IdentityWrite, identityKeys } from "../metadata/identities.ts";
 import { issuerKeys, roleRow } from "../metadata/issuers.ts";
 import { type KeyRow, keyRow, rowKeys } from "../metadata/schema.ts";
+import { BUCKET_SETTINGS, ORDERED_SETTINGS } from "../protocol/bucket-settings.ts";
 
-const ACCESS_SETTINGS: readonly string[] = ["policy", "acl", "publicAccessBlock", "ownership"];
+const ACCESS_SETTINGS: readonly string[] = ORDERED_SETTINGS.filter(
+  (name) => BUCKET_SETTINGS[name].opens === "rights",
+);
 
 const listed = (names: readonly string[] | null | undefined): string | undefined =>
   names?.join() || undefined;

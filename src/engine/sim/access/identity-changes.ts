@@ -57,7 +57,7 @@ function adminRequest(
     headers: { "x-cairn-admin": "1", "x-cairn-consistency": "linearizable", ...headers },
     body: JSON.stringify(fields) ?? "",
     by,
-    isFromConsole: true,
+    port: "console",
   };
 }
 

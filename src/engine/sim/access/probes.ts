@@ -195,7 +195,8 @@ export class Probes {
     const query = { "cairn-usage": "", ...(hasPrefix && { prefix: "a/" }) };
     this.send(
       { method: "GET", path: PRIVATE_BUCKET, query },
-      (ms) => passesIf(!hasPrefix && this.may("ListBucket", `${PRIVATE_BUCKET}/`, ms)),
+      // The totals count versions, which not every right to list shows.
+      (ms) => (!hasPrefix && this.may("ListBucket", `${PRIVATE_BUCKET}/`, ms) ? ANYTHING : REFUSED),
       ({ error }) => passesIf(error === null),
     );
   }

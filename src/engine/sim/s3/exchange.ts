@@ -24,7 +24,7 @@ export type SimCredentials = S3Credentials & { readonly token?: string };
 export const ROOT_KEY: SimCredentials = rootCredentials(SIMULATED_SECRET);
 
 export type ClientRequest = UnsignedRequest &
-  Pick<SentRequest, "cut" | "bodyDelayMs" | "stayMs" | "isFromConsole"> & {
+  Pick<SentRequest, "cut" | "bodyDelayMs" | "stayMs" | "port"> & {
     /** The key that signs: by default the root key, and null for a stranger. */
     readonly by?: SimCredentials | null;
     /** The time of a presigned URL's signature, and how long it lasts. */
@@ -40,12 +40,12 @@ export type ClientResponse = ReceivedResponse & {
 
 /** Sends a request. It is signed by the node's clock, as an SDK does once it has seen the difference. */
 export function* exchange(host: SimS3Host, request: ClientRequest): Task<ClientResponse> {
-  const { method, cut, bodyDelayMs, stayMs, isFromConsole, body: given = "" } = request;
+  const { method, cut, bodyDelayMs, stayMs, port, body: given = "" } = request;
   const body = typeof given === "string" ? utf8(given) : given;
   const { target, headers } = headOf(host, request);
   if (request.isLengthKnown === false) headers["transfer-encoding"] = "chunked";
   else headers["content-length"] = String(body.length);
-  const sent = { method, target, headers, body, cut, bodyDelayMs, stayMs, isFromConsole };
+  const sent = { method, target, headers, body, cut, bodyDelayMs, stayMs, port };
   const response = yield* host.gateway.answer(sent);
   return { ...response, error: errorIn(method, response) };
 }

@@ -60,7 +60,7 @@ export type SentRequest = RequestHead & {
   readonly bodyDelayMs?: number | undefined;
   /** How long the client stays, if the response is a stream without an end. */
   readonly stayMs?: number | undefined;
-  readonly isFromConsole?: true | undefined;
+  readonly port?: S3Request["port"] | undefined;
 };
 
 export type ReceivedResponse = ResponseHead & {
@@ -135,7 +135,7 @@ export class SimGateway {
       address: "192.0.2.1",
       isSecure: true,
       tlsVersion: 1.3,
-      ...(sent.isFromConsole && { isFromConsole: true }),
+      port: sent.port ?? "s3",
       isGone: () => client.isGone(),
       sendAhead: (head, text) => client.takeEarly(head, text),
       read: (offset) => client.read(offset),

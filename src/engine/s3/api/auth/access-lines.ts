@@ -24,7 +24,7 @@ function reasonOf({ namedKey }: S3Call, error: S3Error): string {
 
 const callerOf = (call: S3Call): AccessFields => ({
   client: call.request.address,
-  port: call.request.isFromConsole ? "console" : "s3",
+  port: call.request.port,
   key: call.accessKey || call.namedKey?.shown,
 });
 

@@ -80,7 +80,7 @@ const keyElements = (issued: TemporaryKey, arn: string): string[] => [
 export function* answerSts(call: S3Call, target: RequestTarget, signIn: SignIn): Task<S3Response> {
   const body = yield* call.payload(BODY_BYTES_MAX).bytes();
   const form = new Map([...target.query, ...new URLSearchParams(lenientText(body))]);
-  const ofConsole = call.request.isFromConsole && signIn.answerConsole(call, form);
+  const ofConsole = call.request.port === "console" && signIn.answerConsole(call, form);
   if (ofConsole) return jsonResponse(yield* taskOf(ofConsole));
   const action = form.get("Action");
   if (action !== "AssumeRole" && action !== "AssumeRoleWithWebIdentity")

@@ -105,7 +105,7 @@ export function stsCorsHeaders(
   request: S3Request,
   minio: MinioMode | undefined,
 ): Record<string, string> | null {
-  if (request.isFromConsole) return null;
+  if (request.port === "console") return null;
   return headersBy(rulesFor(minio?.origins ?? ["*"]), minio === undefined, request);
 }
 

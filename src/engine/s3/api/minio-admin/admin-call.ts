@@ -71,8 +71,8 @@ export class Fields {
 }
 
 /** Whether the console asks, which sends and takes plain JSON in place of MinIO's sealed envelope. */
-export const isConsoleCall = ({ request }: S3Call): boolean =>
-  request.isFromConsole === true && request.headers.has("x-cairn-admin");
+export const isConsoleCall = ({ request }: Pick<S3Call, "request">): boolean =>
+  request.port === "console" && request.headers.has("x-cairn-admin");
 
 /** Reads one of MinIO's words for a status. */
 export function isDisabledIn(status: string | undefined): boolean | undefined {

@@ -8,9 +8,9 @@ import { EngineError } from "../../../base/errors.ts";
 import { catching, type Task, taskOf } from "../../../host/task.ts";
 import { IdentityError, type IdentityFault } from "../../identity/directory.ts";
 import { S3Error } from "../../protocol/errors.ts";
-import type { S3Response } from "../../protocol/request.ts";
+import type { RequestTarget, S3Request, S3Response } from "../../protocol/request.ts";
 import { ALGORITHM } from "../../protocol/sigv4.ts";
-import { findBucket, type S3Call } from "../call.ts";
+import type { S3Call } from "../call.ts";
 import type { S3Route } from "../routes.ts";
 import { ACCOUNT_OPERATIONS } from "./accounts.ts";
 import {
@@ -44,14 +44,20 @@ const MINIO_CODES: Readonly<Record<IdentityFault, readonly [status: number, code
   "bad policy": [400, "XMinioMalformedIAMPolicy"],
 };
 
-/** Returns the route of a request to the admin API, or null for any other request. */
-export function adminRouteOf(call: S3Call): S3Route | null {
-  const { bucketName, key, headers, request } = call;
-  if (bucketName !== "minio" || !/^(admin|kms)\/v\d/.test(key)) return null;
+export function isAdminRequest(
+  request: S3Request,
+  { bucket, key }: RequestTarget,
+  hasBucket: (name: string) => boolean,
+): boolean {
+  if (bucket !== "minio" || !/^(admin|kms)\/v\d/.test(key)) return false;
   // A bucket may have that name. Its objects must not swallow a command such as disabling a user.
-  const isBucket = call.read((rows) => findBucket(rows, bucketName)) !== null;
+  const isMadmin = request.headers.get("user-agent")?.includes("madmin") === true;
+  return isMadmin || isConsoleCall({ request }) || !hasBucket(bucket);
+}
+
+export function adminRouteOf(call: S3Call): S3Route {
+  const { key, request } = call;
   const isConsole = isConsoleCall(call);
-  if (isBucket && !isConsole && headers.get("user-agent")?.includes("madmin") !== true) return null;
   const name = `${request.method} ${key.replace(/^admin\/v[34]\//, "")}`;
   const operation = OPERATIONS.get(name) ?? (isConsole ? CONSOLE_OPERATIONS[name] : undefined);
   if (operation === undefined)
@@ -60,7 +66,14 @@ export function adminRouteOf(call: S3Call): S3Route | null {
       "This is Cairn. Of MinIO's admin API it has users, groups, policies, access keys, quotas and info. For the rest, see `cairn help`.",
     );
   const run = (): Task<S3Response> => catching(answer(call, operation), rethrowAsMinio);
-  return { name: "Admin", access: "key", run, parameters: [], conditions: [] };
+  return {
+    name: "Admin",
+    access: "key",
+    run,
+    parameters: [],
+    conditions: [],
+    isAboutNoBucket: true,
+  };
 }
 
 function* answer(call: S3Call, [form, run]: AdminOperation): Task<S3Response> {

@@ -154,7 +154,8 @@ function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<stri
   Object.assign(headers, objectHeadersForCopy(call, version));
   if (version.isReduced) headers["x-amz-storage-class"] = storageClassOf(version);
   if (isCurrent) Object.assign(headers, expirationHeader(call, version));
-  else if (call.request.isFromConsole) Object.assign(headers, oldExpirationHeader(call, version));
+  else if (call.request.port === "console")
+    Object.assign(headers, oldExpirationHeader(call, version));
   Object.assign(headers, aclHeaderOf(call.bucket, version));
   if (call.bucket.lock !== null) Object.assign(headers, lockHeaders(version, allows));
   for (const [name, value] of call.query) {

@@ -19,7 +19,7 @@ const OF_OLD_BYTES = [
 ];
 
 export function keepAttributes(call: S3Call, headers: Map<string, string>): void {
-  if (!call.request.isFromConsole || !headers.has(KEEP_HEADER)) return;
+  if (call.request.port !== "console" || !headers.has(KEEP_HEADER)) return;
   const versionOf = (id: string | null): ObjectVersion | undefined =>
     call.read((rows) => findVersion(rows, call.bucket, call.key, id))?.version;
   const keep = (name: string, value: string): unknown =>

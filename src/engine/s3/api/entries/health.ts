@@ -3,13 +3,15 @@
  * may have that name too.
  */
 
-import { S3Error } from "../protocol/errors.ts";
-import type { RequestTarget } from "../protocol/request.ts";
-import type { S3Call } from "./call.ts";
+import { immediateTask } from "../../../host/task.ts";
+import { S3Error } from "../../protocol/errors.ts";
+import type { RequestTarget, S3Request } from "../../protocol/request.ts";
+import type { EntryPoint } from "./entry-point.ts";
+import { S3_ENTRY } from "./s3.ts";
 
 /** Returns the health check that a request names, or null. A request with credentials is for an object. */
-export function healthCheckIn(
-  { method, headers }: S3Call["request"],
+function healthCheckIn(
+  { method, headers }: S3Request,
   { path, query, bucket }: RequestTarget,
 ): "live" | "ready" | null {
   if (bucket !== "minio" || (method !== "GET" && method !== "HEAD")) return null;
@@ -24,3 +26,14 @@ export function healthCheckIn(
     );
   return name === "live" ? "live" : "ready";
 }
+
+export const HEALTH_ENTRY: EntryPoint = {
+  takes: (request, target) => healthCheckIn(request, target) !== null,
+  answer: (visit, target, gate) =>
+    immediateTask(() => {
+      visit.operation = "Health";
+      const isWell = gate.isWell(healthCheckIn(visit.request, target) ?? "ready");
+      return { status: isWell ? 200 : 503, headers: {} };
+    }),
+  refusal: S3_ENTRY.refusal,
+};
