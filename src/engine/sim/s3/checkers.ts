@@ -47,6 +47,7 @@ import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 import { checkClasses, checkDecoding, checkLayout, checkTotals } from "./layout-checks.ts";
 
 const FREED_COUNT_MAX = 32;
+const PUT_MS = 30_000;
 
 export const liveChunks = (rows: S3Rows): Chunk[] =>
   Array.from(rows.scan(prefixes.chunk), ({ key, value }) => ({
@@ -106,6 +107,8 @@ export class S3Checkers {
   places = NO_TOPOLOGY;
   private readonly cluster: S3Cluster;
   private version = 0;
+  /** Until this time, a PUT may commit that began while the cluster had a single member. */
+  private singleUntilMs = 0;
   /** The copies of deleted chunks that the garbage queue has listed most recently. */
   private readonly freed: { node: NodeId; id: ChunkId; stamp: number; isCollected: boolean }[] = [];
   private queuedBelow = 0;
@@ -240,8 +243,13 @@ export class S3Checkers {
   }
 
   private checkLayouts(rows: S3Rows, before: ReadonlyMap<ChunkId, Chunk>): string | null {
+    const { cluster } = this;
+    const { nowMs } = cluster.world;
+    if (cluster.nodeAt(cluster.newest())?.members().length === 1)
+      this.singleUntilMs = nowMs + PUT_MS;
+    const nodeCount = nowMs < this.singleUntilMs ? 1 : cluster.ids.length;
     for (const chunk of this.chunks) {
-      const fault = checkLayout(chunk, before.get(chunk.id), this.cluster.ids.length, this.places);
+      const fault = checkLayout(chunk, before.get(chunk.id), nodeCount, this.places);
       if (fault !== null) return fault;
     }
     return codingIn(rows) && (checkClasses(rows) ?? checkTotals(rows, this.chunks));
