@@ -8,6 +8,7 @@ import { Scenario } from "../../src/engine/debugger/scenario/script.ts";
 import { quorumFix } from "../../src/engine/health/quorums.ts";
 import { handleLogRead } from "../../src/engine/log/api/reads.ts";
 import { LogCatchUp, logSizesIn } from "../../src/engine/operations/log/catch-up.ts";
+import { invitedNodes } from "../../src/engine/paxos/services/cluster.ts";
 import { adminNodeOf } from "../../src/engine/sim/operations/admin-transport.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { checkHealthy } from "../../src/engine/sim/operations/checkers.ts";
@@ -105,6 +106,26 @@ test("doctor names the line that heals a volume whose mirror was on a removed me
     "run `cairn volume mirror remove v c`",
   );
   type("volume mirror remove v c; wait healthy timeout=5s");
+});
+
+test("doctor names the line that ends an invitation whose node never started", () => {
+  const { scenario, type, sim } = session("world node");
+  const { members, operations } = sim;
+  const interrupted = operations.start("add", (deps) => members.add(deps, nodeId("d"), true));
+  const isInvited = () => operations.nodeAt(nodeId("a"))!.replica.chosen(invitedNodes).length > 0;
+  runFor(sim.world, 1_000, isInvited);
+  expect(interrupted.ended.isDone).toBe(false);
+  // The operator's machine never hears the answer, so it starts no node.
+  for (const id of ["a", "b", "c"]) type(`crash ${id} keep=all`);
+  type("start all; sleep 5s");
+  expect(scenario.answer(parseCalls("doctor")).join()).toContain("`cairn node remove d`");
+  type("node remove d; wait healthy timeout=10s");
+});
+
+test("doctor names the line for an invited node that loses its disk before it joins", () => {
+  const { scenario, type } = session("world node; node add d; lose-disk d; sleep 3s");
+  expect(scenario.answer(parseCalls("doctor")).join()).toContain("`cairn node remove d` instead");
+  type("node remove d; wait healthy timeout=10s");
 });
 
 test("a frontend that has missed entries denies none of them, and is ready only once it serves them", () => {

@@ -35,12 +35,20 @@ const isLeftOut = (id: string, nodes: readonly SurveyedNode[]): boolean =>
       ![...status.paxos.members, ...status.paxos.nonVoters].includes(id),
   );
 
-/** Offers the removal of a dead node, if enough voters stay. The chart decides which members it has. */
+/** Begins the fix for a link to a node that is no member, since it may never have started. */
+const invitedAdvice = (id: string, nodes: readonly SurveyedNode[]): string =>
+  isLeftOut(id, nodes)
+    ? `${id} is listed, but has not joined. If it does not run, finish \`cairn node add ${id}\` and start it, or do without it by \`cairn node remove ${id}\`. Otherwise, `
+    : "";
+
+/** Offers the removal of a dead node, if it never joined or enough voters stay. The chart decides which members it has. */
 function removalAdvice(
   id: string,
-  { quorums }: Survey["health"],
+  { nodes, health: { quorums } }: Survey,
   installation: Installation | undefined,
 ): string {
+  if (isLeftOut(id, nodes) && installation?.way !== "kubernetes")
+    return `; if it was invited and never joined, run \`cairn node remove ${id}\` instead`;
   const voters = quorums.find(({ name }) => name === "Paxos")?.members ?? [];
   const isSpare = voters.includes(id) && voters.length > FEWEST_VOTERS;
   return isSpare && installation?.way !== "kubernetes"
@@ -49,11 +57,8 @@ function removalAdvice(
 }
 
 /** The fix for a node that neither this machine nor another node reaches. */
-function fixForDownNode(
-  { id, admin }: SurveyedNode,
-  error: EngineError,
-  { nodes, health }: Survey,
-): string {
+function fixForDownNode({ id, admin }: SurveyedNode, error: EngineError, survey: Survey): string {
+  const { nodes, health } = survey;
   const installation = installationAmong(nodes);
   const problem = error instanceof ConnectError ? error.problem : null;
   // While no node answers, the fault may well be on this side.
@@ -65,7 +70,7 @@ function fixForDownNode(
   // Admitting a new disk needs a quorum, so without one the advice differs.
   const ifLost = health.quorums.some((each) => each.name === "Paxos" && isQuorumLost(each))
     ? `if most disks are lost, see "A majority is lost" in docs/operations.md`
-    : `if its disk is lost, ${replaceAdvice(id, installation)}${removalAdvice(id, health, installation)}`;
+    : `if its disk is lost, ${replaceAdvice(id, installation)}${removalAdvice(id, survey, installation)}`;
   const start = (isLeftOut(id, nodes) ? REJOIN_FIRST : "") + startAdvice(id, installation);
   if (problem === null) return `${start}, or check the way to ${admin}; ${ifLost}`;
   if (problem === "refused" || installation?.way === "kubernetes") return `${start}; ${ifLost}`;
@@ -159,7 +164,7 @@ export function checkReachability(survey: Survey): CheckFinding[] {
       node: from,
       problem: `cannot reach ${peer.id} at ${peer.address}: ${peer.error}`,
       gist: cannotReachText(from, peer.id),
-      fix: fixForLink(from, peer),
+      fix: invitedAdvice(peer.id, nodes) + fixForLink(from, peer),
     }));
   const narrow = links
     .filter(({ peer }) => peer.dropsLargePackets === true)
