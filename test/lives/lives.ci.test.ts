@@ -5,7 +5,7 @@ import { planOf } from "./plan.ts";
 import { canLive, runLife, TOOLS } from "./run.ts";
 
 /** Together they take less than 100 s of CPU time. */
-const SEEDS = [2005, 2006];
+const SEEDS = [2005, 2006, 2013];
 
 for (const seed of SEEDS)
   test.skipIf(!canLive())(

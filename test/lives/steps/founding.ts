@@ -4,6 +4,7 @@ import type { Life, Step } from "../life.ts";
 import { checkHealing } from "../promises/health.ts";
 import type { Style } from "../site.ts";
 import { ZONES } from "./members.ts";
+import { COPIES, startCopies } from "./second-site.ts";
 import { declareBucket, declareKey, declareUser } from "./settings.ts";
 
 export const FOUNDING_COMMANDS = ["server", "node run", "node init", "up", "log init"];
@@ -27,7 +28,14 @@ export const upgrade: Step = {
   async run(life) {
     needs(process.env["LAST_CAIRN"]);
     await life.east.must('ln -sf "$CAIRN" bin/cairn; hash -r');
+    // The last release has broken these promises, and no change of this one can help that.
+    life.failures.length = 0;
     await life.east.restart();
+    if (life.west) {
+      await life.shell.run(`stop ${COPIES}`);
+      await life.west.restart();
+      await startCopies(life, life.west);
+    }
     await checkHealing(life);
   },
 };
