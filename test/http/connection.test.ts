@@ -9,11 +9,11 @@ import {
 } from "../../src/engine/http/types.ts";
 import { UnreadAnswers } from "../../src/engine/node/http/client-memory.ts";
 import {
-  type ClientSocket,
   type ConnectionHost,
   HttpConnection,
   headText,
 } from "../../src/engine/node/http/connection.ts";
+import type { ClientSocket } from "../../src/engine/node/http/http1-connection.ts";
 import { HTTP_LIMITS } from "../../src/engine/node/http/server.ts";
 
 const AHEAD = Buffer.alloc(65 * 1_024, "x");

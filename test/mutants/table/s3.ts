@@ -67,8 +67,8 @@ export const s3Mutants: readonly Mutant[] = [
     test: ["s3/server", "the unsent end of a piece can be taken back"],
     edits: [
       [
-        "this.unsent = «new Uint8Array(unsent.subarray(0, unsent.length - bytes))»",
-        "unsent.subarray(0, unsent.length - bytes)",
+        "Buffer.concat(this.outbox, this.unsentBytes - bytes)",
+        "this.outbox[0].subarray(0, this.unsentBytes - bytes)",
       ],
     ],
   },

@@ -10,12 +10,20 @@ import type { Duplex } from "node:stream";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import { bearerOf } from "../../http/access.ts";
 import type { BodyReader } from "../../http/body.ts";
-import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../../http/head.ts";
+import { HEAD_BYTES_MAX, type HttpFields, type HttpHead } from "../../http/head.ts";
 import type { Stranger } from "../../http/local-users.ts";
 import { bodyBytesOf, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import { atTickEnd } from "../../os/tick.ts";
 import type { UnreadAnswers } from "./client-memory.ts";
 import { type ExchangeHost, HttpExchange } from "./exchange.ts";
+import {
+  type ClientSocket,
+  Http1Connection,
+  httpDate,
+  JOINED_BYTES_MAX,
+  joinHeadAndBody,
+  NO_BYTES,
+} from "./http1-connection.ts";
 import { limitUnsentBytes } from "./unsent-limit.ts";
 
 /** What a connection needs of its server. */
@@ -35,11 +43,6 @@ export type ConnectionHost = ExchangeHost & {
 /** A response that is relayed from the upstream socket `far`, which has already been sent the request's head. */
 export type RelayedAnswer = HttpAnswer & { readonly far: Duplex };
 
-export type ClientSocket = Pick<
-  Bun.Socket<unknown>,
-  "write" | "end" | "shutdown" | "terminate" | "pause" | "resume" | "remoteAddress"
->;
-
 /**
  * Time for a client that is still sending to read why it was refused. Closed at once, it might see
  * a reset instead.
@@ -47,31 +50,21 @@ export type ClientSocket = Pick<
 const LINGER_MS = 200;
 /** Limit for pipelined bytes. Above it, the socket is not read. */
 const AHEAD_BYTES_MAX = 64 * 1_024;
-/** A response body up to this size is copied after the head and sent in the same write. */
-const JOINED_BYTES_MAX = 64 * 1_024;
 /** After this much of a body, reading yields to the event loop. The runtime would read for as long as bytes arrive. */
 const BYTES_PER_TICK = 1_024 * 1_024;
 /** The idle timeout of a relay. It only catches a hung upstream port, which has its own deadlines. */
 const RELAY_IDLE_MS = 3_600_000;
-const HEAD_END = Buffer.from("\r\n\r\n");
-const NOTHING = Buffer.alloc(0);
 const LINE_END = Buffer.from("\r\n");
 const NO_FIELD = /[^\t -~]/;
 const LAST_CHUNK = Buffer.from("0\r\n\r\n");
 
-export class HttpConnection {
-  /** When the connection times out, on the monotonic clock. The owner checks it. */
-  private deadlineMs = 0;
+export class HttpConnection extends Http1Connection {
   /** The common name in the client's TLS certificate. Only the etcd port sets it, for authentication. */
   certificateName: string | null = null;
   stranger: Stranger | null = "unknown";
-  private readonly socket: ClientSocket;
   private readonly host: ConnectionHost;
-  private phase: "open" | "lingers" | "awaitsClose" | "over" = "open";
-  private inbox: Buffer = NOTHING;
-  /** The length of the current request's head in `inbox`. An offset avoids slicing off a body that came with it. */
-  private headBytes = 0;
-  private isPaused = false;
+  /** Whether it lingers after a request that was read whole, and so needs no reset at its deadline. */
+  private awaitsClose = false;
   private takenBytes = 0;
   /** The request that is being answered. */
   private exchange: HttpExchange | null = null;
@@ -81,14 +74,11 @@ export class HttpConnection {
   isHalfClosed = false;
   /** Header fields of the previous request. */
   private fields: HttpFields | null = null;
-  private outbox: Uint8Array[] = [];
-  private outboxBytes = 0;
-  private whenTaken: (() => void) | null = null;
   /** The upstream socket, which receives all input while a request is relayed. */
   private far: Duplex | null = null;
 
   constructor(socket: ClientSocket, host: ConnectionHost) {
-    this.socket = socket;
+    super(socket, host.unread);
     this.host = host;
     this.expect(host.limits.headersMs);
   }
@@ -103,34 +93,22 @@ export class HttpConnection {
     if (left.length === 0) return void this.pace(bytes.length);
     this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
     if (this.exchange === null) this.next();
-    else if (this.inbox.length - this.headBytes > AHEAD_BYTES_MAX) {
-      this.isPaused = true;
-      this.socket.pause();
-    }
+    else if (this.inbox.length - this.headBytes > AHEAD_BYTES_MAX) this.setPaused(true);
   }
 
   private pace(bytes: number): void {
     this.takenBytes += bytes;
     if (this.takenBytes < BYTES_PER_TICK || this.exchange?.isReading !== true) return;
     this.takenBytes = 0;
-    this.isPaused = true;
-    this.socket.pause();
-    atTickEnd(() => this.phase === "open" && this.read());
+    this.setPaused(true);
+    atTickEnd(() => this.phase === "open" && this.setPaused(false));
   }
 
-  /** Writes queued output to the socket, once the client has read some of the earlier output. */
-  drain(): void {
-    while (this.outbox.length > 0) {
-      const [first] = this.outbox as [Uint8Array];
-      const taken = this.offer(first);
-      this.countUnread(-taken);
-      if (taken > 0 && this.exchange?.isReading !== true) this.expect(this.host.limits.answerMs);
-      this.outbox[0] = first.subarray(taken);
-      if (taken < first.length) return;
-      this.outbox.shift();
-    }
-    this.whenTaken?.();
-    this.whenTaken = null;
+  protected onProgress(): void {
+    if (this.exchange?.isReading !== true) this.expect(this.host.limits.answerMs);
+  }
+
+  protected onDrained(): void {
     if (this.isAnswered) this.finish();
   }
 
@@ -144,44 +122,28 @@ export class HttpConnection {
     else if (this.far !== null) this.hangUp();
   }
 
-  /** Releases the connection's buffers and its request, after the socket was closed or abandoned. */
-  over(): void {
-    this.phase = "over";
-    this.countUnread(-this.outboxBytes);
-    this.outbox = [];
-    this.inbox = NOTHING;
-    this.whenTaken?.();
-    this.whenTaken = null;
+  protected onOver(): void {
+    this.awaitsClose = false;
     this.leave();
   }
 
   /** Closes the connection if its deadline has passed, or its request's token has been removed. */
   checkDeadlines(nowMs: number): void {
     if (this.exchange?.hasLostAccess() === true) return void this.cut();
-    if (nowMs < this.deadlineMs) return;
+    if (!this.isLate(nowMs)) return;
     if (this.exchange?.isReading === true) this.exchange.tooSlow();
     // A reset would discard the part of the last response that the kernel has yet to deliver.
-    else if (this.phase === "open" && this.exchange === null && this.outbox.length === 0)
+    else if (this.phase === "open" && this.exchange === null && this.unsentBytes === 0)
       this.hangUp();
-    else if (this.phase === "awaitsClose") this.hangUp();
-    else {
-      // The kernel signals writability only once much of its buffer is free, so poll to see a slow
-      // reader's progress.
-      if (this.outbox.length > 0) this.drain();
-      if (nowMs >= this.deadlineMs) this.cut();
-    }
-  }
-
-  cut(): void {
-    this.socket.terminate();
-    this.over();
+    else if (this.awaitsClose) this.hangUp();
+    else if (this.isStalled(nowMs)) this.cut();
   }
 
   /** The server is closing: ends any endless stream, and waits no longer for the client to close. */
   stop(): void {
-    if (this.phase === "awaitsClose") this.hangUp();
+    if (this.awaitsClose) this.hangUp();
     this.exchange?.stopStream();
-    if (this.outbox.length === 0) return;
+    if (this.unsentBytes === 0) return;
     // What the kernel takes, it delivers even after the process has ended.
     limitUnsentBytes(this.socket, 0);
     this.drain();
@@ -195,36 +157,15 @@ export class HttpConnection {
 
   // ---------------------------------------------------------------- requests
 
-  expect(withinMs: number): void {
-    this.deadlineMs = performance.now() + withinMs;
-  }
-
   private next(): void {
-    let from = 0;
-    // Skip empty lines, which old clients send.
-    while (this.inbox[from] === 0x0d && this.inbox[from + 1] === 0x0a) from += 2;
-    if (from > 0) this.inbox = this.inbox.subarray(from); // and drop them, so that they cannot fill memory
-    const end = this.inbox.indexOf(HEAD_END);
-    const isLong = (end < 0 ? this.inbox.length : end) > HEAD_BYTES_MAX;
-    const head = isLong
-      ? 431
-      : end < 0
-        ? this.begun()
-        : parseHead(this.inbox.toString("latin1", 0, end), this.fields);
+    const head = this.readHead(HEAD_BYTES_MAX, this.fields);
     if (head === null) return;
     if (typeof head === "number") {
       this.refuse(head);
       return;
     }
     this.fields = head.fields;
-    this.headBytes = end + HEAD_END.length;
     void this.serve(head);
-  }
-
-  /** Checks an incomplete request head. Returns 400 if its first line ends without a CR, and otherwise null. */
-  private begun(): 400 | null {
-    const lf = this.inbox.indexOf(0x0a);
-    return lf >= 0 && this.inbox[lf - 1] !== 0x0d ? 400 : null;
   }
 
   /** Answers an invalid request with a bare status. Nothing after it can be trusted. */
@@ -234,7 +175,7 @@ export class HttpConnection {
         `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`,
       ),
     );
-    this.linger();
+    this.linger(LINGER_MS);
   }
 
   private async serve(head: HttpHead): Promise<void> {
@@ -268,7 +209,7 @@ export class HttpConnection {
     this.write(
       joinHeadAndBody(
         headText(answer, length, isLast),
-        bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX ? body : NOTHING,
+        bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX ? body : NO_BYTES,
       ),
     );
     if (bodyBytes > JOINED_BYTES_MAX) this.write(body);
@@ -292,14 +233,14 @@ export class HttpConnection {
     // This header keeps nginx from buffering the streamed response.
     const head = { ...answer, headers: { ...answer.headers, "x-accel-buffering": "no" } };
     this.write(
-      joinHeadAndBody(headText(head, isChunked ? "chunked" : null, exchange.isLast), NOTHING),
+      joinHeadAndBody(headText(head, isChunked ? "chunked" : null, exchange.isLast), NO_BYTES),
     );
     try {
       for await (const bytes of pieces) {
         if (this.exchange !== exchange) break;
         this.expect(this.host.limits.answerMs);
         if (bytes.length > 0) this.writePiece(bytes, isChunked);
-        if (this.outbox.length > 0) await this.taken();
+        if (this.unsentBytes > 0) await this.taken();
         // Let others run even if the next piece is always ready.
         await new Promise<void>(atTickEnd);
       }
@@ -318,15 +259,15 @@ export class HttpConnection {
   private async relay(exchange: HttpExchange, far: Duplex): Promise<void> {
     if (this.isHalfClosed) return this.hangUp();
     const early = this.inbox.subarray(this.headBytes);
-    this.far = far.on("drain", () => this.read());
+    this.far = far.on("drain", () => this.setPaused(false));
     this.dropInbox(this.inbox.length);
-    this.read();
+    this.setPaused(false);
     this.passOn(far, early);
     try {
       for await (const bytes of far) {
         this.expect(this.host.limits.answerMs);
         this.write(bytes);
-        if (this.outbox.length > 0) await this.taken();
+        if (this.unsentBytes > 0) await this.taken();
         this.expect(RELAY_IDLE_MS);
       }
     } catch {
@@ -334,15 +275,12 @@ export class HttpConnection {
     }
     if (this.exchange !== exchange) return;
     this.leave();
-    this.linger();
-    this.expect(this.host.limits.answerMs); // a reset would discard the end of the answer
+    this.linger(this.host.limits.answerMs); // a reset would discard the end of the answer
   }
 
   private passOn(far: Duplex, bytes: Buffer): void {
-    if (this.outbox.length === 0) this.expect(RELAY_IDLE_MS);
-    if (bytes.length === 0 || far.write(bytes)) return;
-    this.isPaused = true;
-    this.socket.pause();
+    if (this.unsentBytes === 0) this.expect(RELAY_IDLE_MS);
+    if (bytes.length > 0 && !far.write(bytes)) this.setPaused(true);
   }
 
   /** Writes one piece of a streamed response. A large piece, which other streams may share, is not copied. */
@@ -357,12 +295,12 @@ export class HttpConnection {
 
   /** Part of an endless stream is waiting for the client to read it. */
   get isUnreadStream(): boolean {
-    return this.exchange?.isStream === true && !this.exchange.isFinite && this.outbox.length > 0;
+    return this.exchange?.isStream === true && !this.exchange.isFinite && this.unsentBytes > 0;
   }
 
   private answered(): void {
     this.isAnswered = true;
-    if (this.outbox.length === 0) this.finish();
+    if (this.unsentBytes === 0) this.finish();
   }
 
   /** The response is sent. Moves on to the next request, if the connection allows one. */
@@ -370,30 +308,20 @@ export class HttpConnection {
     const { exchange } = this;
     if (exchange === null) return;
     this.leave();
-    if (exchange.isUnread) this.linger();
+    if (exchange.isUnread) this.linger(LINGER_MS);
     else if (exchange.isLast) this.awaitClose();
     else {
       this.expect(this.host.limits.headersMs);
-      this.read();
+      this.setPaused(false);
       if (this.inbox.length > 0) this.next();
       if (this.isHalfClosed && this.exchange === null) this.hangUp();
     }
   }
 
-  /**
-   * Lets the client close first. The kernel resets a closed socket, and drops the end of the
-   * response, if more input arrives or the machine runs short of memory for sockets.
-   */
   private awaitClose(): void {
     if (this.isHalfClosed || this.host.isClosing) return void this.hangUp();
-    this.linger();
-    this.phase = "awaitsClose";
-    this.expect(this.host.limits.headersMs);
-  }
-
-  private hangUp(): void {
-    this.socket.end();
-    this.over();
+    this.awaitsClose = true;
+    this.linger(this.host.limits.headersMs);
   }
 
   private leave(): void {
@@ -406,56 +334,15 @@ export class HttpConnection {
     this.host.ended();
   }
 
-  /** Stops sending and discards any further input. */
-  private linger(): void {
-    this.phase = "lingers";
-    this.inbox = NOTHING;
-    this.socket.shutdown();
-    this.read();
-    this.expect(LINGER_MS);
-  }
-
-  private read(): void {
-    if (this.isPaused) this.socket.resume();
-    this.isPaused = false;
-  }
-
-  // ---------------------------------------------------------------- output
-
-  write(bytes: Uint8Array): void {
-    if (this.phase !== "open") return;
-    const taken = this.outbox.length > 0 ? 0 : this.offer(bytes);
-    if (taken === bytes.length) return;
-    this.outbox.push(bytes.subarray(taken));
-    this.countUnread(bytes.length - taken);
-  }
-
-  private countUnread(bytes: number): void {
-    this.outboxBytes += bytes;
-    this.host.unread.hold(this, this.outboxBytes);
-  }
-
-  /** Returns how many bytes the socket took. The socket itself returns -1 if it is closed. */
-  private offer(bytes: Uint8Array): number {
-    return Math.max(0, this.socket.write(bytes));
-  }
-
-  /** Resolves when the client has read the pending output or disconnected. */
-  private taken(): Promise<void> {
-    return new Promise((resolve) => {
-      this.whenTaken = resolve;
-    });
-  }
-
   /** Feeds the body reader the bytes that arrived before the handler requested the body. */
   takeInbox(body: BodyReader): void {
     this.dropInbox(body.push(this.inbox, this.headBytes));
-    this.read();
+    this.setPaused(false);
   }
 
   /** Discards the first `bytes` of the buffered input, without creating a view if nothing is left. */
   private dropInbox(bytes: number): void {
-    this.inbox = bytes < this.inbox.length ? this.inbox.subarray(bytes) : NOTHING;
+    this.inbox = bytes < this.inbox.length ? this.inbox.subarray(bytes) : NO_BYTES;
     this.headBytes = 0;
   }
 }
@@ -480,23 +367,4 @@ export function headText(
       framing === "chunked" ? "\r\ntransfer-encoding: chunked" : `\r\ncontent-length: ${framing}`;
   if (isLast) text += "\r\nconnection: close";
   return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${httpDate()}\r\n\r\n`;
-}
-
-/** Joins a response's head and body with a native copy. A loop over characters cost a tenth of a read. */
-export function joinHeadAndBody(head: string, body: Uint8Array): Uint8Array {
-  const bytes = Buffer.allocUnsafe(head.length + body.length);
-  bytes.write(head, "latin1");
-  bytes.set(body, head.length);
-  return bytes;
-}
-
-let dateSecond = 0;
-let date = "";
-export function httpDate(): string {
-  const second = Math.floor(Date.now() / 1_000);
-  if (second !== dateSecond) {
-    dateSecond = second;
-    date = new Date(second * 1_000).toUTCString();
-  }
-  return date;
 }

@@ -7,7 +7,8 @@
 import type { Http2Session } from "../../http/http2/session.ts";
 import type { Stranger } from "../../http/local-users.ts";
 import { atTickEnd } from "../../os/tick.ts";
-import type { ClientSocket, ConnectionHost } from "./connection.ts";
+import type { ConnectionHost } from "./connection.ts";
+import type { ClientSocket } from "./http1-connection.ts";
 
 /** Small responses count as one large one of up to this size, once they pile up on a connection. */
 const OWN_BYTES_MAX = 1_024 * 1_024;

@@ -6,7 +6,8 @@ import { concatBytes, u32be, utf8 } from "../../base/bytes.ts";
 import { TLS_REQUIRED_HEADER } from "../../calls/fingerprint.ts";
 import { FRAME, FRAME_HEAD_BYTES, FrameWriter, HTTP2_ERROR } from "../../http/http2/frames.ts";
 import { errorAnswer, type HttpAnswer } from "../../http/types.ts";
-import { headText, joinHeadAndBody } from "./connection.ts";
+import { headText } from "./connection.ts";
+import { joinHeadAndBody } from "./http1-connection.ts";
 import { isHttp2 } from "./http2-socket.ts";
 
 /** The first byte that a TLS client sends (RFC 8446 section 5.1). */

@@ -10,11 +10,18 @@ import { STATUS_CODES } from "node:http";
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { type HeadRules, parseHead } from "../../http/head.ts";
+import type { HeadRules } from "../../http/head.ts";
 import { slowDown } from "../../s3/protocol/errors.ts";
 import type { ResponseHead } from "../../s3/protocol/plans.ts";
 import { SMALL_ANSWER_BYTES, type UnreadAnswers } from "../http/client-memory.ts";
-import { type ClientSocket, httpDate, joinHeadAndBody } from "../http/connection.ts";
+import {
+  type ClientSocket,
+  Http1Connection,
+  httpDate,
+  JOINED_BYTES_MAX,
+  joinHeadAndBody,
+  NO_BYTES,
+} from "../http/http1-connection.ts";
 import { type Backlog, backlogFullResponse } from "./backlog.ts";
 import {
   type ClientPeer,
@@ -86,37 +93,27 @@ const HEAD_RULES: HeadRules = {
 };
 /** The limit on buffered request bytes that the S3 gateway has not consumed. Above it, the socket is paused. */
 const UNREAD_BYTES_MAX = 64 * 1_024;
-/** A response body up to this size is copied after the head and sent in the same write. */
-const JOINED_BYTES_MAX = 64 * 1_024;
 /** The bytes of a withdrawn piece that stay queued, so that the socket reports when it has room. */
 const KEPT_BYTES = 1_024;
 /** The most bytes of an early response that may wait for the client. */
 const AHEAD_BYTES_MAX = 1_024 * 1_024;
 const NEVER = Number.POSITIVE_INFINITY;
-const HEAD_END = Buffer.from("\r\n\r\n");
 const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");
-const NOTHING = Buffer.alloc(0);
 const NO_FIELD = /[^\t -~\x80-\xff]/;
 
-export class S3Connection implements ExchangeConnection {
+export class S3Connection extends Http1Connection implements ExchangeConnection {
   private readonly options: ConnectionOptions;
-  /** The connection's state. While it `lingers`, the last response has been sent and input is discarded. */
-  private phase: "open" | "lingers" | "over" = "open";
-  private inbox: Buffer = NOTHING;
   private exchange: Exchange | null = null;
   /** The raw bytes of the current request, kept while it may still be handed to another thread. */
   private received: Buffer[] | null = null;
   /** The current request's bytes in the node's backlog, or null if it is not counted there. */
   private backlogBytes: number | null = null;
-  private unsent: Uint8Array = NOTHING;
   /** Whether a download is being sent, whose blocks count towards the memory for transfers instead. */
   private isDownloading = false;
-  private whenTaken: (() => void) | null = null;
-  private isPaused = false;
   private isClosing = false;
-  private deadlineMs = NEVER;
 
   constructor(options: ConnectionOptions) {
+    super(options.socket, options.unread);
     this.options = options;
     this.expect(options.limits.headMs);
   }
@@ -132,7 +129,7 @@ export class S3Connection implements ExchangeConnection {
     const left = bodyBytes === 0 ? bytes : bytes.subarray(bodyBytes);
     if (left.length > 0) {
       if (exchange === null && this.inbox.length === 0)
-        this.deadlineMs = Math.min(this.deadlineMs, performance.now() + this.options.limits.headMs);
+        this.expectAtLatest(this.options.limits.headMs);
       this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
     }
     if (exchange?.isSmall === false) this.growBacklog(exchange, bodyBytes);
@@ -142,23 +139,20 @@ export class S3Connection implements ExchangeConnection {
     this.regulate();
   }
 
-  drain(): void {
-    const taken = Math.max(0, this.options.socket.write(this.unsent));
-    this.unsent = taken === this.unsent.length ? NOTHING : this.unsent.subarray(taken);
-    if (!this.isDownloading) this.options.unread.hold(this, this.unsent.length);
-    if (taken > 0 && this.whenTaken !== null) this.expect(this.options.limits.stallMs);
-    if (this.unsent.length === 0) this.wakeWriter();
+  protected onProgress(): void {
+    if (this.isWriterWaiting) this.expect(this.options.limits.stallMs);
   }
 
-  /** Drops the connection's buffers and cancels its request, after the socket was closed or abandoned. */
-  over(): void {
-    if (this.phase === "over") return;
-    this.phase = "over";
-    this.inbox = NOTHING;
-    this.unsent = NOTHING;
-    this.options.unread.hold(this, 0);
-    this.wakeWriter();
+  protected onDrained(): void {
+    if (this.isWriterWaiting) this.expect(NEVER);
+  }
+
+  protected onOver(): void {
     this.exchange?.leave();
+  }
+
+  protected override heldBytes(): number {
+    return this.isDownloading ? 0 : this.unsentBytes;
   }
 
   /** Ends the connection once it has no request in progress. */
@@ -176,20 +170,12 @@ export class S3Connection implements ExchangeConnection {
     this.stop();
   }
 
-  cut(): void {
-    this.options.socket.terminate();
-    this.over();
-  }
-
   checkDeadline(nowMs: number): void {
     const { exchange } = this;
-    if (nowMs < this.deadlineMs) return;
+    if (!this.isLate(nowMs)) return;
     if (exchange?.isAwaited === true) exchange.fail("late");
-    else if (this.whenTaken !== null) {
-      // The kernel signals writability only once much of its buffer is free, so poll to see a slow
-      // reader's progress.
-      this.drain();
-      if (nowMs < this.deadlineMs) return;
+    else if (this.isWriterWaiting) {
+      if (!this.isStalled(nowMs)) return;
       const { handler, limits } = this.options;
       handler.failed(
         new EngineError("TIMEOUT", `the client read nothing for ${limits.stallMs} ms`),
@@ -208,11 +194,11 @@ export class S3Connection implements ExchangeConnection {
   /** Sends the start of a response early. An HTTP/1.0 client learns of the body's end when the connection closes. */
   sendAhead(exchange: Exchange, { status, headers }: ResponseHead, text: string): void {
     // Nothing slows such a response down, so a client that does not read it is cut off.
-    if (this.unsent.length > AHEAD_BYTES_MAX) this.cut();
+    if (this.unsentBytes > AHEAD_BYTES_MAX) this.cut();
     const framing = exchange.takesChunks ? { "transfer-encoding": "chunked" } : {};
     if (!exchange.isAnswerBegun)
       this.write(
-        joinHeadAndBody(headText(status, { ...headers, ...framing }, exchange.isLast), NOTHING),
+        joinHeadAndBody(headText(status, { ...headers, ...framing }, exchange.isLast), NO_BYTES),
       );
     exchange.isAnswerBegun = true;
     this.write(exchange.takesChunks ? chunkOf(text) : Buffer.from(text));
@@ -234,29 +220,11 @@ export class S3Connection implements ExchangeConnection {
       exchange !== null &&
       ((exchange.isHeld && !exchange.isWhole) ||
         this.inbox.length + exchange.unreadBytes > UNREAD_BYTES_MAX);
-    if (isFull === this.isPaused || this.phase === "over") return;
-    this.isPaused = isFull;
-    if (isFull) this.options.socket.pause();
-    else this.options.socket.resume();
-  }
-
-  private expect(withinMs: number): void {
-    this.deadlineMs = performance.now() + withinMs;
+    this.setPaused(isFull);
   }
 
   private next(): void {
-    const { headBytes } = this.options.limits;
-    let from = 0;
-    // Old clients send an empty line after a body.
-    while (this.inbox[from] === 0x0d && this.inbox[from + 1] === 0x0a) from += 2;
-    if (from > 0) this.inbox = this.inbox.subarray(from);
-    const end = this.inbox.indexOf(HEAD_END);
-    const isLong = (end < 0 ? this.inbox.length : end) > headBytes;
-    const head = isLong
-      ? 431
-      : end < 0
-        ? this.begun()
-        : parseHead(this.inbox.toString("latin1", 0, end), null, HEAD_RULES);
+    const head = this.readHead(this.options.limits.headBytes, null, HEAD_RULES) ?? this.begun();
     if (head === null) return;
     if (typeof head === "number") {
       this.write(Buffer.from(headText(head, { "content-length": "0" }, true)));
@@ -264,11 +232,11 @@ export class S3Connection implements ExchangeConnection {
       return;
     }
     const exchange = new Exchange(head, this, this.options);
-    const after = this.inbox.subarray(end + HEAD_END.length);
+    const after = this.inbox.subarray(this.headBytes);
     this.exchange = exchange;
     this.received = [this.inbox];
     const bodyBytes = after.length === 0 ? 0 : exchange.take(after);
-    this.inbox = bodyBytes === after.length ? NOTHING : after.subarray(bodyBytes);
+    this.inbox = bodyBytes === after.length ? NO_BYTES : after.subarray(bodyBytes);
     this.expect(NEVER);
     this.serve(exchange).catch((error: unknown) => {
       this.options.handler.failed(error);
@@ -278,11 +246,8 @@ export class S3Connection implements ExchangeConnection {
 
   /** Returns 400 if an incomplete request head can never become valid, such as a TLS handshake. Otherwise null. */
   private begun(): 400 | null {
-    const lf = this.inbox.indexOf(0x0a);
     const [first = 0x20] = this.inbox;
-    return (lf >= 0 && this.inbox[lf - 1] !== 0x0d) || (first < 0x20 && first !== 0x0d)
-      ? 400
-      : null;
+    return first < 0x20 && first !== 0x0d ? 400 : null;
   }
 
   private async serve(exchange: Exchange): Promise<void> {
@@ -347,15 +312,15 @@ export class S3Connection implements ExchangeConnection {
   }
 
   private async respond(method: string, response: ClientResponse, isLast: boolean): Promise<void> {
-    const { status, body = NOTHING, rest } = response;
+    const { status, body = NO_BYTES, rest } = response;
     const first = typeof body === "string" ? Buffer.from(body) : body;
     const hasBody = status !== 204 && status !== 304;
     const headers = hasBody
       ? { "content-length": String(first.length), ...response.headers }
       : response.headers;
-    const sent = hasBody && method !== "HEAD" ? first : NOTHING;
+    const sent = hasBody && method !== "HEAD" ? first : NO_BYTES;
     const isJoined = sent.length <= JOINED_BYTES_MAX;
-    const head = joinHeadAndBody(headText(status, headers, isLast), isJoined ? sent : NOTHING);
+    const head = joinHeadAndBody(headText(status, headers, isLast), isJoined ? sent : NO_BYTES);
     await this.send(head, rest, 0);
     if (!isJoined) await this.send(sent);
     this.isDownloading = rest !== undefined;
@@ -369,9 +334,8 @@ export class S3Connection implements ExchangeConnection {
 
   /** Withdraws up to `bytesMax` from the end of the unsent bytes, copies the others, and returns how many went. */
   private takeBack(bytesMax: number): number {
-    const { unsent } = this;
-    const bytes = Math.max(0, Math.min(bytesMax, unsent.length - KEPT_BYTES));
-    this.unsent = new Uint8Array(unsent.subarray(0, unsent.length - bytes));
+    const bytes = Math.max(0, Math.min(bytesMax, this.unsentBytes - KEPT_BYTES));
+    this.withdraw(bytes);
     return bytes;
   }
 
@@ -379,7 +343,7 @@ export class S3Connection implements ExchangeConnection {
     const { received, options } = this;
     invariant(received !== null && !options.tlsVersion(), "a declined request can be repeated");
     if (this.phase !== "open") return;
-    if (this.unsent.length > 0) {
+    if (this.unsentBytes > 0) {
       this.cut();
       return;
     }
@@ -397,21 +361,9 @@ export class S3Connection implements ExchangeConnection {
     if (this.inbox.length > 0) this.next();
   }
 
-  private hangUp(): void {
-    this.options.socket.end();
-    this.over();
-  }
-
-  /**
-   * Waits for the client to close first. The kernel resets a closed socket, and drops the end of the
-   * response, if more input arrives or the machine runs short of memory for sockets.
-   */
-  private linger(withinMs: number): void {
-    this.phase = "lingers";
-    this.inbox = NOTHING;
+  protected override linger(withinMs: number): void {
     this.exchange = null;
-    this.options.socket.shutdown();
-    this.expect(withinMs);
+    super.linger(withinMs);
   }
 
   /**
@@ -420,26 +372,11 @@ export class S3Connection implements ExchangeConnection {
    */
   private send(bytes: Uint8Array, stream?: ResponseStream, streamBytes = 0): Promise<void> | null {
     this.write(bytes);
-    this.expect(this.unsent.length === 0 ? NEVER : this.options.limits.stallMs);
-    if (this.unsent.length === 0) return null;
-    const { promise, resolve } = Promise.withResolvers<void>();
-    this.whenTaken = resolve;
+    this.expect(this.unsentBytes === 0 ? NEVER : this.options.limits.stallMs);
+    if (this.unsentBytes === 0) return null;
+    const taken = this.taken();
     stream?.blocked?.(() => this.takeBack(streamBytes));
-    return promise;
-  }
-
-  private write(bytes: Uint8Array): void {
-    if (this.phase !== "open" || bytes.length === 0) return;
-    this.unsent = this.unsent.length === 0 ? bytes : Buffer.concat([this.unsent, bytes]);
-    this.drain();
-  }
-
-  private wakeWriter(): void {
-    const { whenTaken } = this;
-    if (whenTaken === null) return;
-    this.whenTaken = null;
-    this.expect(NEVER);
-    whenTaken();
+    return taken;
   }
 }
 
