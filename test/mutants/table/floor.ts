@@ -26,12 +26,12 @@ export const floorMutants: readonly Mutant[] = [
   },
   {
     name: "floor.serves-later-release",
-    test: ["wire/greeting", "the one after it"],
+    test: ["wire/greeting", "the greeting decides"],
     edits: [["if («RELEASE_FORMAT < floor»)", "false"]],
   },
   {
     name: "floor.greeted-by-older",
-    test: ["wire/greeting", "below the floor"],
+    test: ["wire/greeting", "the greeting decides"],
     edits: [["if («release < FLOOR_FORMAT») return belowFloorError(caller);", "false"]],
   },
 ];
