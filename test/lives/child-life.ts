@@ -74,5 +74,6 @@ const record: LifeRecord = {
   cpuSeconds: await cpuSecondsOf(shell),
 };
 await Bun.write(Bun.stdout, JSON.stringify(record));
+await shell.close();
 // This is the namespace's first process, so all others end with it.
 process.exit(0);

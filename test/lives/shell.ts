@@ -43,6 +43,13 @@ export class Shell {
     this.script.push(line);
   }
 
+  /** Ends the shell and its jobs. Only the CPU time of processes that were waited for counts for the test. */
+  async close(): Promise<void> {
+    await this.ask("kill -KILL $(jobs -p); wait");
+    await this.bash.stdin.end();
+    await this.bash.exited;
+  }
+
   private async send(line: string): Promise<number> {
     this.bash.stdin.write(`${line}; echo $?\n`);
     await this.bash.stdin.flush();

@@ -89,17 +89,21 @@ export const siteSteps: readonly Step[] = [
     async run(life, dice) {
       const { east, west, shell } = life;
       needs(west && east.isWhole);
-      const place = `docs/${pickKey(dice)}`;
+      const [key, isEastFirst] = [pickKey(dice), dice.chance("east is first", 0.7)];
+      const place = `docs/${key}`;
       await shell.run(`stop ${COPIES}`);
       const writes = [() => putObject(life, dice, place), () => putAtWest(life, dice, west, place)];
       const contents: string[] = [];
-      for (const write of dice.chance("east is first", 0.7) ? writes : writes.toReversed()) {
+      for (const write of isEastFirst ? writes : writes.toReversed()) {
         const content = await write();
         if (life.notes.objects.get(place)?.length === 1) contents.push(content);
         await checkAccess(life);
         // Times of objects count in seconds.
         await shell.run("sleep 1.1");
       }
+      // The first write is an older version only at its own site, and a life knows those of the first site.
+      if (!isEastFirst)
+        life.notes.buckets.get("docs")?.olderVersions.delete(`${key} ${contents[0]}`);
       await startCopies(life, west);
       const missing = async (): Promise<string[]> => {
         const kept = [
