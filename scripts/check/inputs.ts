@@ -22,7 +22,8 @@ const READING_CALL =
 /** The simulator imports these for their error numbers. They open only what a caller names, as with such a path. */
 const SYSTEM_CALLS = /^src\/engine\/store\/os\//;
 const PATH_FROM_ROOT = /["'`](\.\/)?(fixtures|scripts|src|test)\//;
-const LATE_IMPORT = /(?<![\w.*])(import|require)\(/g;
+/** A call that loads a module. The declaration of a method of that name has a body after it. */
+const LATE_IMPORT = /(?<![\w.*])(import|require)\((?![^()]*\) \{)/g;
 /** A test that lists files, or names a page, a test or a program that reads the tree. */
 const READS_ANYWHERE = /\bGlob\b|\.md\b|\.test\.ts\b|(["']|\$`)(git|npm)\b/;
 

@@ -88,10 +88,7 @@ export function metricSum(
   name: MetricName | `${MetricName}_${"sum" | "count"}`,
   label?: string,
 ): number | null {
-  const [bare, labelled] = [`${name} `, `${name}{`];
-  const values = text
-    .split("\n")
-    .filter((line) => line.startsWith(bare) || line.startsWith(labelled))
+  const values = (text.match(new RegExp(`^${name}[ {].*`, "gm")) ?? [])
     .filter((line) => label === undefined || line.includes(`="${label}`))
     .map((line) => Number.parseFloat(line.slice(line.lastIndexOf(" "))))
     .filter(Number.isFinite);

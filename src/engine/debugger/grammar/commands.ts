@@ -25,6 +25,7 @@ const bare = (value: string): Word => ({ key: null, value });
 const textOf = ({ key, value }: Word): string => (key === null ? value : `${key}=${value}`);
 
 export const startsWithName = (call: VerbCall, name: string): boolean =>
+  name.startsWith(call[0]?.value ?? "") &&
   name.split(" ").every((word, at) => call[at]?.key === null && call[at].value === word);
 
 /** The verbs with the longest name that the call begins with. */

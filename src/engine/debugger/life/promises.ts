@@ -108,7 +108,7 @@ export function isSurvived({ overview, quorums }: Assessment, lost: readonly str
 /** Types the lines of a loss that health has called survivable, and holds it to its word. */
 export function suffer(life: Life, lines: readonly string[]): void {
   for (const line of lines) life.type(line);
-  life.sim.world.trace.mark("life.loss");
+  life.sim.world.trace.mark("loss");
   requireService(life, `Life-health \`${lines.join("; ")}\` should be survived`, false);
 }
 
