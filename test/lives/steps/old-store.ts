@@ -11,6 +11,8 @@ import { makeContent, pickKey } from "./objects.ts";
 const URL = "http://127.0.3.1:9000";
 const [ROOT, PASSWORD] = ["old-root", "old-password"];
 const BUCKET = "old-files";
+/** The contents of the old store have names that begin like this. */
+const CONTENT = "old";
 const USER = { accessKey: IMPORTED_USER, secretKey: "an-old-secret" };
 
 const oldStore = () => ({
@@ -23,7 +25,7 @@ const oldStore = () => ({
 type OldStore = ReturnType<typeof oldStore>;
 
 async function putOld(life: Life, dice: Dice, store: OldStore): Promise<void> {
-  const [place, content] = [`${BUCKET}/${pickKey(dice)}`, await makeContent(life, dice, "old")];
+  const [place, content] = [`${BUCKET}/${pickKey(dice)}`, await makeContent(life, dice, CONTENT)];
   await life.east.must(`mc cp -q --attr content=${content} files/${content} old/${place}`);
   store.objects.set(place, { content, isEncrypted: false, isStandard: false });
 }
@@ -79,6 +81,9 @@ export const importSteps: readonly Step[] = [
       store.importedInto = notes;
       for (const [place, object] of store.objects)
         noteObject(notes, place, object, !wasThere && ran.status === 0);
+      // An import removes its copy of a version that the old store has replaced.
+      const versions = notes.buckets.get(BUCKET)?.olderVersions ?? new Set<string>();
+      for (const version of versions) if (version.includes(` ${CONTENT}`)) versions.delete(version);
     },
   },
   {
