@@ -128,6 +128,18 @@ test("doctor names the line for an invited node that loses its disk before it jo
   type("node remove d; wait healthy timeout=10s");
 });
 
+test("doctor names a promotion for a node that became the log's primary while it was being removed", () => {
+  const { scenario, sim, type } = session("world node nodes=5; auto on; put x 9000");
+  const isLeaving = () =>
+    assessWorld(sim.operations).overview.problems.join().includes("being removed");
+  type("space a full; space c full; space d full; space e full; node remove b start");
+  runFor(sim.world, 2_000, isLeaving);
+  type("restart b; sleep 3s; log promote b");
+  const [, line] = /`cairn (log promote \w+)`/.exec(scenario.answer(parseCalls("doctor")).join())!;
+  type(`space a free; space c free; space d free; space e free; ${line}; node remove b`);
+  type("wait healthy timeout=10s");
+});
+
 test("a frontend that has missed entries denies none of them, and is ready only once it serves them", () => {
   const { scenario, sim, type } = session(
     "world node; log add count=1; merge run; crash c; log add count=300",

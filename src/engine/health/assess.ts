@@ -104,7 +104,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
     s3: degradedBy(assessS3(seen, s3, isS3Unknown, of("s3")), unfinished?.s3),
   };
   const problems = [
-    ...nodeProblems(seen, volumes ?? [], time),
+    ...nodeProblems(seen, volumes ?? [], logStatus?.primary, time),
     ...clockProblems(gathered.reports),
     ...waitingStops(nodes),
     ...Object.values(verdicts).flatMap((verdict) => verdict.problems),

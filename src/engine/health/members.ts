@@ -261,11 +261,20 @@ const FIREWALL_FIX =
 export const cannotReachText = (from: string, to: string): string =>
   `node ${from} cannot reach node ${to}`;
 
+/** The node that can take the log from a primary that is leaving, which a failover can bring about. */
+function successorIn({ nodes, leaving }: ObservedCluster): string | undefined {
+  const staying = nodes.filter(({ id, state }) => state === "ready" && !leaving.includes(id));
+  // The roles may predate a promotion, after which the old primary is a secondary.
+  return staying.find(({ roles }) => roles.includes("secondary") || roles.includes("primary"))?.id;
+}
+
 export function nodeProblems(
-  { nodes, leader, leaving, closingStorages, brokenLinks }: ObservedCluster,
+  seen: ObservedCluster,
   volumes: readonly ObservedVolume[],
+  primary: string | undefined,
   time: Date,
 ): Problem[] {
+  const { nodes, leader, leaving, closingStorages, brokenLinks } = seen;
   const states = nodes.flatMap(({ id: node, state, detail, isReached, status, gap }): Problem[] => {
     if (detail !== null) {
       const text = `node ${node} is ${state}: ${detail}`;
@@ -296,7 +305,12 @@ export function nodeProblems(
     return { check: "reachability", node: from, text, gist: text, fix: FIREWALL_FIX };
   });
   const removals = leaving.map((node): Problem => {
-    const fix = `if \`cairn node remove ${shellQuote(node)}\` was interrupted, run it again, or with --cancel`;
+    const again = `if \`cairn node remove ${shellQuote(node)}\` was interrupted, run it again, or with --cancel`;
+    const successor = node === primary ? successorIn(seen) : undefined;
+    const fix =
+      successor === undefined
+        ? again
+        : `it has become the log's primary, so first run \`cairn log promote ${shellQuote(successor)}\`; then, ${again}`;
     const text = `node ${node} is being removed, and takes no new objects or log entries; ${fix}`;
     return { check: "health", node, text, gist: `node ${node} is being removed`, fix };
   });
