@@ -1,10 +1,11 @@
 /** Objects of many parts: their manifests, the list that completes them, and what their uploads leave. */
-import { parseUploadId } from "../../src/engine/s3/metadata/format.ts";
+
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { chunkSpans, ManifestCache } from "../../src/engine/s3/chunks/transfer/reader.ts";
 import { FREED_CHUNKS_MAX } from "../../src/engine/s3/metadata/change.ts";
+import { parseUploadId } from "../../src/engine/s3/metadata/format.ts";
 import { manifestRow, PartList, partList } from "../../src/engine/s3/metadata/manifest.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
@@ -102,7 +103,12 @@ test("expiry removes all that a large aborted upload leaves, and no part of an o
   sim.wait([clients.begin(node, "open"), clients.begin(node, "large")]);
   sim.wait([clients.part(node, "open", 1, 5)]);
   const bucketId = bucketOf(cluster.rowsAt(node)!).id;
-  const named = { ...PLAIN, bucketId, key: "large", upload: parseUploadId(clients.uploads.get("large")!.id)! };
+  const named = {
+    ...PLAIN,
+    bucketId,
+    key: "large",
+    upload: parseUploadId(clients.uploads.get("large")!.id)!,
+  };
   sim.wait(
     Array.from({ length: 2 * FREED_CHUNKS_MAX + 1 }, (_, at) =>
       clients.operate(node, "part", function* (table) {

@@ -149,10 +149,16 @@ const keyMaker = command({
     const { parent, policy, expires } = ctx.options;
     if (parent === undefined && policy !== undefined)
       throw new EngineError("USAGE", "--policy is for a service account: give its --parent");
+    const grants = ctx.options.grant;
+    if (parent === undefined && grants.length === 0)
+      throw new Refusal("USAGE", "a key needs a grant, for one bucket or for all of them", [
+        [...ctx.words, "--grant", "BUCKET:rwld"],
+        [...ctx.words, "--grant", "*:rwlda"],
+      ]);
     const namesake = accessKey === undefined ? await findNamesake(ctx) : undefined;
     if (namesake !== undefined) throw secondKeyError(namesake);
     if (parent !== undefined) {
-      if (ctx.options.grant.length > 0)
+      if (grants.length > 0)
         throw new EngineError(
           "USAGE",
           "a service account has its parent's rights: narrow them with --policy",
@@ -167,12 +173,6 @@ const keyMaker = command({
         : `created ${id}`;
       return ctx.answer({ accessKey: id, secretKey: made, name, parent }, text);
     }
-    const grants = ctx.options.grant;
-    if (grants.length === 0)
-      throw new Refusal("USAGE", "a key needs a grant, for one bucket or for all of them", [
-        [...ctx.words, "--grant", "BUCKET:rwld"],
-        [...ctx.words, "--grant", "*:rwlda"],
-      ]);
     const cluster = await resolveCluster(ctx.cluster);
     const expiresMs = expires === undefined ? undefined : Date.now() + expires;
     const key =
