@@ -1,8 +1,10 @@
 /** The checks of a life fail when they should, and a failure becomes lines that repeat it. */
+
 import { expect, test } from "bun:test";
 import { prng } from "../../src/engine/base/prng.ts";
 import { areas } from "../../src/engine/debugger/areas.ts";
 import { parseCalls } from "../../src/engine/debugger/grammar/grammar.ts";
+import { ACCESS_STEPS, checkAccess } from "../../src/engine/debugger/life/access.ts";
 import { lifeArea } from "../../src/engine/debugger/life/area.ts";
 import { SERVICE_WRITES } from "../../src/engine/debugger/life/clients.ts";
 import { Life } from "../../src/engine/debugger/life/life.ts";
@@ -38,6 +40,14 @@ test("a key, an object or a block that changes behind the life's back breaks the
     life.type(line.replace("NAME", notes[0]![0].split(" ")[1]!));
     expect(readAll).toThrow(`Life-kept ${kind}`);
   }
+});
+
+test("a policy that opens the bucket behind the life's back breaks the promise of access", () => {
+  const life = lifeWithData();
+  ACCESS_STEPS[0]!(life);
+  checkAccess(life, life.running);
+  life.type("policy allow anyone");
+  expect(() => checkAccess(life, ["c"])).toThrow("Life-access `put guarded/x 1 as=anyone via=c`");
 });
 
 test("three nodes are said to survive one loss, and a second one would break that promise", () => {

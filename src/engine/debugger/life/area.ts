@@ -2,6 +2,7 @@
  * The area `life`. A seed draws a founding, a few kinds of data, and some dozens of steps of clients, of
  * the operator and of accidents. `promises.ts` says what must hold.
  */
+
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import type { SeedOptions, SeedReport } from "../../sim/seeds/seed-options.ts";
@@ -9,6 +10,7 @@ import { Swarm } from "../../sim/seeds/swarm.ts";
 import { runFaultPhase } from "../../sim/world/tape.ts";
 import { nodeArea } from "../node/area.ts";
 import type { Area } from "../verbs/area.ts";
+import { checkAccess } from "./access.ts";
 import { CLIENT_STEPS } from "./clients.ts";
 import { Life } from "./life.ts";
 import { heal, readBack } from "./promises.ts";
@@ -62,7 +64,9 @@ function runLife(seed: number, how: SeedOptions = {}): SeedReport {
     const kind = life.pick(...kinds, null);
     if (kind !== null) life.pick(...kind)(life);
     else if (life.notes.size > 0) readBack(life, ...life.pick(...life.notes));
-    if (kind !== clients) life.type(`sleep ${life.pick(...PAUSES)}`);
+    if (kind === clients) return;
+    life.type(`sleep ${life.pick(...PAUSES)}`);
+    if (life.pick(true, false)) checkAccess(life, [life.via()]);
   };
   how.onWorld?.(world);
   attempt(() => found(life, seed));
@@ -77,6 +81,7 @@ function runLife(seed: number, how: SeedOptions = {}): SeedReport {
     how.tape,
   );
   attempt(() => heal(life));
+  attempt(() => checkAccess(life, life.running));
   const { eventCount: events, trace } = world;
   const violation = wrong === null ? null : { invariant: wrong, at: events };
   return { seed, events, traceHash: trace.hash, violation, marks: trace.marks, lines: life.lines };

@@ -1,8 +1,10 @@
 /**
  * The steps of a life's clients, by kind of data. Each types a line, and notes what must then read back.
  */
+
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { contentText } from "../inspect/decode.ts";
+import { ACCESS_STEPS } from "./access.ts";
 import type { Life, Note } from "./life.ts";
 
 const NAME_COUNT = 5;
@@ -152,4 +154,5 @@ export const CLIENT_STEPS: Readonly<Record<string, readonly ((life: Life) => unk
   blocks: [writeBlock],
   snapshots: [writeBlock, writeBlock, takeSnapshot, useSnapshot, useSnapshot],
   entries: [addEntry],
+  access: ACCESS_STEPS,
 };

@@ -37,6 +37,8 @@ export class Life {
   readonly sim: NodeSim;
   readonly lines: string[];
   readonly notes = new Map<string, Note>();
+  /** The state of each access key, and of the bucket's policy. */
+  readonly access = new Map<string, Pick<Note, "content" | "doubts">>();
   /** For each accident that lasts, the line that ends it. */
   readonly repairs = new Set<string>();
   /** The lines that give small and full disks their room. */
@@ -91,7 +93,10 @@ export class Life {
   }
 
   /** Runs a line that gives these contents to these notes. Returns whether it was acknowledged. */
-  write(line: string, changes: readonly (readonly [Note, Content])[]): boolean {
+  write(
+    line: string,
+    changes: readonly (readonly [Pick<Note, "content" | "doubts">, Content])[],
+  ): boolean {
     const isAcknowledged = this.type(line).code === null;
     for (const [note, content] of changes)
       if (isAcknowledged) note.content = content;

@@ -29,6 +29,7 @@ import { placeInZones, readZonesArg, ZONES_USAGE } from "../grammar/zones.ts";
 import { s3Subject } from "../subjects/s3-subject.ts";
 import { markNames } from "../topics/mark-names.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../verbs/area.ts";
+import { accessVerbs, signerIn } from "./access-verbs.ts";
 import { chunkLines, classIn, codingLines, damageFile, erasureVerbs } from "./erasure-verbs.ts";
 import { awaitOutcomes, bucketNamed, request, requestLine, withTrace } from "./requests.ts";
 
@@ -196,7 +197,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   {
     name: "put",
     usages: [
-      "KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [class=standard|reduced] [bucket=docs]",
+      "KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [class=standard|reduced] [as=NAME] [bucket=docs]",
     ],
     example: "put x 2500 via=b",
     summary:
@@ -206,13 +207,14 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const size = sizeIn(words);
       const isOnce = words.flag("if-none-match");
       const cut = words.has("cut") ? words.size("cut", 0, size) : null;
-      const storageClass = classIn(words);
+      const [storageClass, by] = [classIn(words), signerIn(words)];
       const clients = clientsIn(sim, words);
       return request(sim, words, (via) => {
         const sent: SentPut = { bucket: clients.bucket, key, gateway: via, commit: null };
         sim.lastPut = sent;
         return clients.put(via, key, size, {
           ...storageClass,
+          by,
           cut,
           isOnce,
           onAcknowledged: () => {
@@ -225,14 +227,14 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "get",
-    usages: ["KEY [local] [start] [via=b] [bucket=docs]"],
+    usages: ["KEY [local] [start] [via=b] [as=NAME] [bucket=docs]"],
     example: "get x via=c",
     summary: "GET an object and compare its bytes; local does not ask the leader",
     run(sim, words) {
       const key = keyIn(words);
-      const isLocal = words.flag("local");
+      const [isLocal, by] = [words.flag("local"), signerIn(words)];
       const clients = clientsIn(sim, words);
-      return request(sim, words, (via) => clients.get(via, key, isLocal));
+      return request(sim, words, (via) => clients.get(via, key, isLocal, by));
     },
   },
   {
@@ -260,13 +262,13 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "rm",
-    usages: ["KEY [start] [via=b] [bucket=docs]"],
+    usages: ["KEY [start] [via=b] [as=NAME] [bucket=docs]"],
     example: "rm x",
     summary: "DELETE an object",
     run(sim, words) {
-      const key = keyIn(words);
+      const [key, by] = [keyIn(words), signerIn(words)];
       const clients = clientsIn(sim, words);
-      return request(sim, words, (via) => clients.remove(via, key));
+      return request(sim, words, (via) => clients.remove(via, key, by));
     },
   },
   {
@@ -283,14 +285,14 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "objects",
-    usages: ["[prefix=TEXT] [delimiter=TEXT] [start] [via=b] [bucket=docs]"],
+    usages: ["[prefix=TEXT] [delimiter=TEXT] [start] [via=b] [as=NAME] [bucket=docs]"],
     example: "objects prefix=x",
     summary: "list the first 50 objects of a bucket, or of those with a prefix",
     run(sim, words) {
       const prefix = words.key("prefix") ?? "";
-      const delimiter = words.key("delimiter") ?? "";
+      const [delimiter, by] = [words.key("delimiter") ?? "", signerIn(words)];
       const clients = clientsIn(sim, words);
-      return request(sim, words, (via) => clients.list(via, prefix, delimiter));
+      return request(sim, words, (via) => clients.list(via, prefix, delimiter, by));
     },
   },
   {
@@ -447,6 +449,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     },
   },
   ...erasureVerbs,
+  ...accessVerbs,
 ];
 
 const leads: Condition<S3Sim> = {

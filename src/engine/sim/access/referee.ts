@@ -13,10 +13,10 @@ import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
-import { S3Admin } from "../../s3/admin/routes.ts";
+import type { S3Admin } from "../../s3/admin/routes.ts";
 import { CAUSE_HEADER } from "../../s3/protocol/errors.ts";
 import type { ClientRequest, ClientResponse } from "../s3/exchange.ts";
-import { type SimS3Host, simHostOf } from "../s3/node.ts";
+import type { SimS3Host } from "../s3/node.ts";
 import { failureCodeOf, outcomeText, type SimS3Request } from "../s3/replies.ts";
 import type { S3Sim } from "../s3/simulation.ts";
 import { runFor } from "../world/steer.ts";
@@ -129,13 +129,7 @@ export class Referee {
   administer(text: string, work: (admin: S3Admin) => Task<unknown>, apply: () => void): void {
     const via = this.healthyNode();
     if (via === null) return;
-    const request = this.sim.clients.operate(via, text, function* (table) {
-      const { keyring, random } = simHostOf(table).gateway;
-      const secret = { keyring: () => keyring, isWrong: () => false };
-      const health = () => ({ ready: true, missing: [] });
-      yield* work(new S3Admin({ url: () => null, health, table: () => table, secret, random }));
-      return "done";
-    });
+    const request = this.sim.administer(via, text, work);
     this.sim.wait([request]);
     if (failureCodeOf(request) === null) this.update(apply);
     else this.giveUp();

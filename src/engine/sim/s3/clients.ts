@@ -35,7 +35,7 @@ import {
   type SimS3Request,
 } from "./replies.ts";
 
-type PutOptions = Pick<ClientRequest, "isLengthKnown"> & {
+type PutOptions = Pick<ClientRequest, "isLengthKnown" | "by"> & {
   /** The number of bytes after which the client hangs up. */
   readonly cut?: number | null;
   /** The storage class. Without it, that of the bucket applies. */
@@ -51,6 +51,8 @@ export type OpenUpload = {
   readonly parts: Map<number, string>;
   isCompletionSent: boolean;
 };
+
+type Signer = ClientRequest["by"];
 
 /** Reads a response. Returns nothing for one whose status and code say all. */
 type Reader = (response: ClientResponse) => S3Reply | undefined;
@@ -100,13 +102,21 @@ export class S3Clients {
   }
 
   put(via: NodeId, key: string, size: number, how: PutOptions = {}): SimS3Request {
-    const { cut = null, isOnce = false, isReduced, isLengthKnown } = how;
+    const { cut = null, isOnce = false, isReduced, isLengthKnown, by } = how;
     const { data: body, etag } = this.bodies.make(size, cut !== null);
     const headers: Record<string, string> = isOnce ? { "if-none-match": "*" } : {};
     if (isReduced !== undefined)
       headers["x-amz-storage-class"] = isReduced ? "REDUCED_REDUNDANCY" : "STANDARD";
     const write = this.histories.sent(key, etag, isOnce);
-    const request = { method: "PUT", path: this.pathOf(key), headers, body, cut, isLengthKnown };
+    const request = {
+      method: "PUT",
+      path: this.pathOf(key),
+      headers,
+      body,
+      cut,
+      isLengthKnown,
+      by,
+    };
     write.request = this.send(via, `put ${this.nameOf(key)}`, request, (response) => {
       const { error } = response;
       if (cut !== null && error === null) this.broken(`S-cut ${key} was stored without its client`);
@@ -237,9 +247,9 @@ export class S3Clients {
     return this.send(via, `upload ${this.nameOf(key)} abort`, request);
   }
 
-  remove(via: NodeId, key: string): SimS3Request {
+  remove(via: NodeId, key: string, by?: Signer): SimS3Request {
     const write = this.histories.sent(key, null);
-    const request = { method: "DELETE", path: this.pathOf(key) };
+    const request = { method: "DELETE", path: this.pathOf(key), by };
     const read = ifDone((response) => {
       this.histories.acknowledged(key, write, versionOf(response));
       return `204 deleted in Paxos version ${versionOf(response)}`;
@@ -248,9 +258,14 @@ export class S3Clients {
     return write.request;
   }
 
-  get(via: NodeId, key: string, isLocal = false): SimS3Request {
+  get(via: NodeId, key: string, isLocal = false, by?: Signer): SimS3Request {
     const known = isLocal ? 0 : this.histories.of(key).version;
-    const request = { method: "GET", path: this.pathOf(key), headers: isLocal ? {} : LINEARIZABLE };
+    const request = {
+      method: "GET",
+      path: this.pathOf(key),
+      headers: isLocal ? {} : LINEARIZABLE,
+      by,
+    };
     return this.send(via, `get ${this.nameOf(key)}`, request, (response) => {
       const { error, headers } = response;
       if (error !== null && error !== "NoSuchKey") return undefined;
@@ -272,9 +287,9 @@ export class S3Clients {
   }
 
   /** Lists the first page of objects. */
-  list(via: NodeId, prefix: string, delimiter: string): SimS3Request {
+  list(via: NodeId, prefix: string, delimiter: string, by?: Signer): SimS3Request {
     const query = { "list-type": "2", prefix, delimiter, "max-keys": String(LISTED_COUNT_MAX) };
-    const request = { method: "GET", path: this.bucket, query, headers: LINEARIZABLE };
+    const request = { method: "GET", path: this.bucket, query, headers: LINEARIZABLE, by };
     const read = ifDone(({ body }) => {
       const page = parseXml(body, "ListBucketResult");
       return listText([

@@ -26,7 +26,7 @@ export const ROOT_KEY: SimCredentials = rootCredentials(SIMULATED_SECRET);
 export type ClientRequest = UnsignedRequest &
   Pick<SentRequest, "cut" | "bodyDelayMs" | "stayMs" | "port"> & {
     /** The key that signs: by default the root key, and null for a stranger. */
-    readonly by?: SimCredentials | null;
+    readonly by?: SimCredentials | null | undefined;
     /** The time of a presigned URL's signature, and how long it lasts. */
     readonly presigned?: { readonly atMs: number; readonly seconds: number };
     readonly service?: "sts";

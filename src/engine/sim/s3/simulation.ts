@@ -2,8 +2,13 @@
  * A simulated S3 cluster with its clients and checkers, and the operator's work on it. Scenarios
  * and seed runs both begin here.
  */
+
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { escapeLine, pluralized, sizeText } from "../../base/text.ts";
+import type { Task } from "../../host/task.ts";
+import { ALIVE, type Health } from "../../http/health.ts";
+import { S3Admin } from "../../s3/admin/routes.ts";
 import { readUsage, type UsagePage } from "../../s3/api/usage.ts";
 import { emptyGcReport } from "../../s3/chunks/garbage/collector.ts";
 import { newRepairReport } from "../../s3/chunks/repair/repair.ts";
@@ -16,7 +21,8 @@ import { S3Checkers } from "./checkers.ts";
 import { S3Clients } from "./clients.ts";
 import { S3Cluster, type S3ClusterOptions } from "./cluster.ts";
 import { bucketsIn } from "./command-parts.ts";
-import { commitReply, outcomeText, type SimS3Request } from "./replies.ts";
+import { simHostOf } from "./node.ts";
+import { commitReply, failedReply, outcomeText, type SimS3Request } from "./replies.ts";
 
 /** The bucket to which the probes of `whatif` and `rehearse` write. */
 export const PROBE_BUCKET = "rehearsal";
@@ -110,6 +116,22 @@ export class S3Sim {
         ? table.collector.round(report, options)
         : table.collect(report, options, "round");
       return `${report.waiting.chunks} waiting, ${report.deleted.chunks} deleted`;
+    });
+  }
+
+  /** Runs one of the operator's routes, which take the admin token. */
+  administer(id: NodeId, text: string, work: (admin: S3Admin) => Task<unknown>): SimS3Request {
+    return this.clients.operate(id, text, function* (table) {
+      const { keyring, random } = simHostOf(table).gateway;
+      const secret = { keyring: () => keyring, isWrong: () => false };
+      const health = (): Health => ALIVE;
+      try {
+        yield* work(new S3Admin({ url: () => null, health, table: () => table, secret, random }));
+      } catch (error) {
+        if (error instanceof EngineError) return failedReply(error.code, error.message);
+        throw error;
+      }
+      return "200";
     });
   }
 
