@@ -136,8 +136,8 @@ test("doctor names a promotion for a node that became the log's primary while it
   runFor(sim.world, 2_000, isLeaving);
   type("restart b; sleep 3s; log promote b");
   const [, line] = /`cairn (log promote \w+)`/.exec(scenario.answer(parseCalls("doctor")).join())!;
-  type(`space a free; space c free; space d free; space e free; ${line}; node remove b`);
-  type("wait healthy timeout=10s");
+  type(`${line}; space a free; space c free; space d free; space e free; wait healthy timeout=60s`);
+  expect(assessWorld(sim.operations).nodes.map(({ id }) => id)).toEqual(["a", "c", "d", "e"]);
 });
 
 test("a frontend that has missed entries denies none of them, and is ready only once it serves them", () => {

@@ -10,7 +10,7 @@ import { immediateTask, type Task } from "../../host/task.ts";
 import { type Admitter, admitApplicant, getsLogKey } from "../../operations/join/admission.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
-import { Founder } from "../../paxos/cluster/founding.ts";
+import { Founder, type FounderReport } from "../../paxos/cluster/founding.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import { sha256OfText } from "../paxos/world.ts";
 import { adminNodeOf } from "./admin-transport.ts";
@@ -39,12 +39,15 @@ export function* requestAdmission(operations: Operations, id: NodeId): Task<Welc
     address: addressOf(id),
     release: RELEASE_FORMAT,
   };
+  const newcomer = new Founder(id, birth.toHex(), "");
+  const askBack = (): FounderReport =>
+    isWaiting() ? newcomer.report() : { kind: "silent", detail: "does not answer" };
   while (isWaiting()) {
     yield* sleep(operations.operator, ROUND_MS, "round");
     for (const from of paxos.nodeIds) {
       const member = operations.nodeAt(from);
       if (!isWaiting() || member?.reachOf(id) !== "absent") continue;
-      const admitter = admitterOf(member, new Founder(id, birth.toHex(), ""));
+      const admitter = admitterOf(member, askBack);
       const answer = member.start("admission", attempt(admitApplicant(admitter, applicant)));
       const isAnswered = yield* waitAtMost(operations.operator, ADMISSION_MS, answer);
       if (!isAnswered || answer.result() instanceof EngineError || !isWaiting()) continue;
@@ -64,7 +67,7 @@ function addressOf(id: string): { peer: string; log: string; admin: string } {
 
 function admitterOf(
   { self, replica, services: { log }, mark, ask }: RunningNode,
-  newcomer: Founder,
+  askBack: () => FounderReport,
 ): Admitter {
   return {
     name: self,
@@ -76,7 +79,7 @@ function admitterOf(
     hasLogKey: () => log.keyHolders.has(self),
     mark: (name, text) => mark(name, text ?? name),
     ask,
-    askBack: () => immediateTask(() => newcomer.report()),
+    askBack: () => immediateTask(askBack),
     // Nothing needs preparing, since the node is a member and has its roles.
     makeRoom: () => immediateTask(() => {}),
   };

@@ -223,7 +223,11 @@ export class ScriptedVolumes {
     const lines = this.shown(() => {
       if (!isStarted) runFor(world, ANSWER_MS, () => outcomeNow() !== null);
       const outcome = outcomeNow();
-      return [outcome === null ? `${label}: no answer yet` : text(outcome)];
+      if (outcome !== null) return [text(outcome)];
+      // A connection that has died brings no answer later either.
+      return [
+        world.trace.report(connection.isAlive ? null : "UNAVAILABLE", `${label}: no answer yet`),
+      ];
     });
     if (outcomeNow() === null) world.trace.onStarted?.(ios, null);
     for (const io of ios)
