@@ -37,6 +37,7 @@ import { feedSpeed } from "../test/s3/feed/speed-run.ts";
 import { runScale } from "../test/s3/scale-run.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
 import { runDetection } from "../test/sim/detection-run.ts";
+import { runGatewayDetection } from "../test/sim/gateway-detection.ts";
 import { SAMPLES } from "../test/sim/samples.ts";
 import { travelExperiment, undoExperiment } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
@@ -123,6 +124,13 @@ const experiments: readonly Experiment[] = [
       outcomeOf(runDetection(Number(first ?? randomInt(NEW_SEEDS.from, NEW_SEEDS.to)))),
   },
   {
+    name: "gateway-detection",
+    description:
+      "how many deliberate bugs of the S3 gateway 100 fresh seeds catch (or: gateway-detection FIRST)",
+    run: ([first]) =>
+      outcomeOf(runGatewayDetection(Number(first ?? randomInt(NEW_SEEDS.from, NEW_SEEDS.to)))),
+  },
+  {
     name: "merge-seeds",
     description: `${SEEDS} seeds of the merge (or: merge-seeds N|A..B)`,
     run: ([seeds]) => runSeeds("merge", seeds ?? String(SEEDS)),
@@ -203,6 +211,11 @@ const experiments: readonly Experiment[] = [
     name: "expiry-seeds",
     description: "1000 seeds of S3's expiry with one wrong clock (or: expiry-seeds N|A..B)",
     run: ([seeds]) => runSeeds("expiry", seeds ?? "1000"),
+  },
+  {
+    name: "access-seeds",
+    description: "500 seeds of S3's keys, policies and locks (or: access-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("access", seeds ?? "500"),
   },
   {
     name: "erasure-seeds",

@@ -9,26 +9,24 @@ import { mutants } from "./all.ts";
 import { ROOT } from "./files.ts";
 import { type Change, changesOf, changing, type Mutant } from "./mutant.ts";
 
-const switches = globalThis as { mutant?: string | null };
+const switches = globalThis as { mutantsOn?: ReadonlySet<string> | null };
 
-/** Turns one bug on in every copy, until the result is disposed of. */
-export function switchOn(name: string): Disposable {
-  switches.mutant = name;
+/** Turns these bugs on in every copy, until the result is disposed of. */
+export function switchOn(...names: readonly string[]): Disposable {
+  switches.mutantsOn = new Set(names);
   return {
     [Symbol.dispose]() {
-      switches.mutant = null;
+      switches.mutantsOn = null;
     },
   };
 }
 
-/** The module at `path` in the repository, with the bugs that seeds catch. `names` selects among them. */
+/** The module at `path` in the repository, with the named bugs, or else with all that seeds must catch. */
 export async function importSwitched<Module>(
   path: string,
   names?: readonly string[],
 ): Promise<Module> {
-  const bugs = mutants.filter(
-    ({ name, area }) => area !== undefined && (names?.includes(name) ?? true),
-  );
+  const bugs = mutants.filter(({ name, area }) => names?.includes(name) ?? area !== undefined);
   const outdir = mkdtempSync(join(tmpdir(), "cairn-mutants-"));
   try {
     const { outputs } = await Bun.build({
@@ -52,7 +50,7 @@ export function switchesOf(bugs: readonly Mutant[]): Change[] {
   for (const { name, path, from, to, text } of changes.toSorted(
     (a, b) => a.from - b.from || b.to - a.to,
   )) {
-    const isOn = `globalThis.mutant === "${name}"`;
+    const isOn = `globalThis.mutantsOn?.has("${name}")`;
     const isStatement = readFileSync(path, "utf8")[to - 1] === ";";
     const before = isStatement ? `if (${isOn}) { ${text} } else { ` : `(${isOn} ? (${text}) : (`;
     opening.push({ path, from, to: from, text: before });
