@@ -134,7 +134,8 @@ const OF_CLIENTS: readonly Mishap[] = [
     run: PUT,
     says: /the token is wrong or an application's/,
     advises: /An application's token also needs CAIRN_CA/,
-    repair: "export CAIRN_CA=$PWD/ca.pem",
+    // The next rows are the operator's again.
+    repair: `CAIRN_CA=$PWD/ca.pem ${PUT} && unset CAIRN_TOKEN CAIRN_CLUSTER && cairn login alpha:7102 < secret`,
     works: PUT,
   },
   {
