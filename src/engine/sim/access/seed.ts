@@ -31,6 +31,7 @@ const WRONG_CLOCK_NODES_MIN = 5;
 const WRONG_CLOCK_MS = -600_000;
 const SLOW_BODY_MS = 600;
 const LISTEN_MS = 400;
+const QUIET_MS = 5_000;
 
 type Step = () => unknown;
 
@@ -124,7 +125,11 @@ class AccessPart implements SeedPart {
 
   act(): void {
     const { referee, rng } = this;
-    if (!referee.isCertain) return;
+    if (!referee.isCertain) {
+      // Only time is left to pass, and without it a quiet world would never reach its last event.
+      runFor(referee.sim.world, QUIET_MS);
+      return;
+    }
     const kind = nextBelow(rng, 100);
     if (kind < 6) this.switchFault();
     else if (kind < 9) runFor(referee.sim.world, nextBelow(rng, 3_000));
