@@ -221,7 +221,7 @@ export class Permissions {
   private decideByName(ask: AccessCheck, aclAction: Action): Decision {
     const { action, key, versionId = null, right = REQUIRED_RIGHT[action] } = ask;
     const { caller, services } = this.call;
-    if (caller.key === services.keyring.root && ROOT_KEEPS.includes(action)) return ROOT_MAY;
+    if (ROOT_KEEPS.includes(action) && caller.key === services.keyring.root) return ROOT_MAY;
     const statement = this.judge.statementFor(ask, this.policy);
     if (statement?.isAllow === false) return { isAllowed: false, by: statement };
     if (caller.key?.identity !== undefined) {

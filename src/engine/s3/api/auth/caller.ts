@@ -42,9 +42,8 @@ export function authenticate(
     return;
   }
   if (!("scope" in claim || services.signatureV2)) throw sigV2Refused();
-  const key = services.table.deps.read((rows) =>
-    findKey(services.keyring, rows, claim.accessKey, token),
-  );
+  const { keyring } = services;
+  const key = services.table.deps.read((rows) => findKey(keyring, rows, claim.accessKey, token));
   call.namedKey = key === null ? unusableKey(call, claim.accessKey) : { shown: claim.accessKey };
   if (key === null)
     throw new S3Error("InvalidAccessKeyId", undefined, {
@@ -55,7 +54,7 @@ export function authenticate(
     if ("scope" in claim) {
       const { time, scope, signature: seed } = claim;
       const signer = {
-        key: services.keyring.signingKeyOf({ ...key, secretKey }, scope),
+        key: keyring.signingKeyOf({ ...key, secretKey }, scope),
         time,
         scope,
       };
