@@ -12,7 +12,7 @@ import { changesOf, type Mutant } from "./mutant.ts";
 import { type Catch, recordedSeeds } from "./recorded.ts";
 
 /** The CPU time for the chosen bugs of both kinds together. */
-export const BUDGET_SECONDS = 400;
+export const BUDGET_SECONDS = 250;
 /** The usual CPU time of a bug's test, and of one seed. */
 const [TEST_SECONDS, SEED_SECONDS] = [0.3, 0.5];
 

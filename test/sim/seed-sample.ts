@@ -4,7 +4,7 @@ import { areas } from "../../src/engine/debugger/areas.ts";
 import { SAMPLES, type SeedGroup, sampleOf } from "./samples.ts";
 
 /** These run again after the sample, when the runtime has compiled the code. */
-const REPEATED = [1, 2, 3, 4, 5, 6];
+const REPEATED = [1, 2, 3];
 
 /** The areas whose sample must have a seed that begins with the history of an old cluster. */
 const AGED_AREAS = ["sync", "table", "volume", "snapshot", "attach", "node", "erasure"];
