@@ -68,8 +68,10 @@ function changeDisks(life: Life): void {
   const [id, dir] = [life.anyMember(), `/mnt/${life.below(2)}`];
   const isListed = dataDirsOf(life, id).includes(dir);
   const disk = `data-disk ${id} ${dir}`;
+  // A node takes a bare mount point for the disk itself until it has marked that. Mounting then hides its files.
+  const isMarked = life.sim.store.scenario.world.drivesOf(id).byDir.get(dir)?.mark != null;
   if (!isListed) life.type(`${disk} list`);
-  else if (life.pick(true, false))
+  else if (life.pick(true, false) && isMarked)
     lasting(life, `${disk} ${life.pick("unmount", "fail")}`, `${disk} mount`);
   else life.type(life.pick(`${disk} unlist`, `data-disk ${id} / unlist`));
 }
