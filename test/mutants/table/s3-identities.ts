@@ -58,6 +58,11 @@ export const identityMutants: readonly Mutant[] = [
     "row.limits?.expiresMs ?? undefined",
     "undefined",
   ]),
+  owners("expired-key-assumes-role", "a plain key is disabled", [
+    "s3/api/auth/sts",
+    "checkKeyExpiry(key, nowMs);",
+    ";",
+  ]),
   owners("group-takes-its-deny", "a group with users", [
     "(denying ?? testing) !== undefined",
     "false",
@@ -136,7 +141,7 @@ export const identityMutants: readonly Mutant[] = [
     "if («canExpire(call)») yield* refuseExpiredKey",
     "false",
   ]),
-  rights("form-never-expires", EXPIRE, ["checkKeyExpiry(key, nowMs);", ";"]),
+  rights("form-never-expires", EXPIRE, ["s3/api/objects/post", "checkKeyExpiry(key, nowMs);", ";"]),
   rights("token-renews-itself", "AssumeRole refuses", [
     '(key.identity?.kind ?? "user") !== "user"',
     "false",

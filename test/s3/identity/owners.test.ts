@@ -156,6 +156,7 @@ test("a plain key is disabled, expires and gets a new secret, and the keys below
   expect(await codesAfter({ isDisabled: false, expiresMs })).toEqual([WORKS, WORKS, WORKS]);
   bench.aheadMs = 601_000;
   expect(await codesAfter({ name: "late" })).toEqual([ENDED, ENDED, "ExpiredToken"]);
+  expect((await bench.sts(app)).code).toBe("InvalidClientTokenId");
   const WRONG = "SignatureDoesNotMatch";
   expect(await codesAfter({ expiresMs: null, secretKey: secret })).toEqual([WRONG, WORKS, WRONG]);
   expect(await bench.code({ accessKey: "app", secretKey: secret })).toBe(WORKS);

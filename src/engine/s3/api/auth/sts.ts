@@ -21,6 +21,7 @@ import { ACCESS_RESOURCE } from "../survey/answer.ts";
 import { logSignIn } from "./access-lines.ts";
 import { parseStsSignature } from "./auth.ts";
 import { authenticate } from "./caller.ts";
+import { checkKeyExpiry } from "./find-key.ts";
 import { issueSession, type TemporaryKey } from "./session.ts";
 
 const BODY_BYTES_MAX = 64 * 1_024;
@@ -122,6 +123,7 @@ function* assumeRole(
   if (accountEffect(call, "sts:AssumeRole") === "deny") throw new S3Error("AccessDenied");
   const { seconds, inlinePolicy: policy } = termsIn(form);
   const nowMs = call.agreedMs ?? (yield* clock.presentMs());
+  checkKeyExpiry(key, nowMs);
   const expiresMs = (Math.floor(nowMs / 1_000) + (seconds ?? SESSION_SECONDS.usual)) * 1_000;
   const [parent, generation] = [key.accessKey, row?.identity?.generation ?? 0];
   const issued = issueSession(services, key, { parent, generation, expiresMs, policy });
