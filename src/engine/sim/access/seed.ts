@@ -30,7 +30,8 @@ const EVENTS_MAX = 9_000;
 const WRONG_CLOCK_NODES_MIN = 5;
 const WRONG_CLOCK_MS = -600_000;
 const SLOW_BODY_MS = 600;
-const LISTEN_MS = 400;
+/** A simulated listener looks for changes once a second. */
+const LISTEN_MS = 1_500;
 const QUIET_MS = 5_000;
 
 type Step = () => unknown;
@@ -206,8 +207,11 @@ class AccessPart implements SeedPart {
     const { referee } = this;
     const { model } = referee;
     const ask = { action: "PutObject", bucket: PRIVATE_BUCKET, key: `a/${SCRATCH}` };
-    const by = model.credentials.slice(1).find((each) => model.may(each, ask, referee.nowMs));
-    if (by === undefined) return;
+    const writers = model.credentials
+      .slice(1)
+      .filter((each) => model.may(each, ask, referee.nowMs));
+    if (writers.length === 0) return;
+    const by = pickRandom(this.rng, writers);
     const request = {
       method: "PUT",
       path: `${ask.bucket}/${ask.key}`,
