@@ -4,12 +4,14 @@ import { expect, test } from "bun:test";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { pendingStep } from "../../src/engine/operations/missing.ts";
 import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
+import { leaderError, slowDown } from "../../src/engine/s3/protocol/errors.ts";
 
 /** `shutBy` names the missing step at a time. */
 function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
   const clock = { nowMs: 0 };
   const deps = {
     monotonicMs: () => clock.nowMs,
+    read: () => null,
     timer: (ms: number, _name: string, work: () => void) =>
       setImmediate(() => {
         clock.nowMs += ms;
@@ -42,7 +44,9 @@ function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
         gateway.answer({ ...request, method: "GET", target: `/minio/health/${name}` } as never),
       )
     )?.status;
-  return { gateway, clock, status, probe };
+  const get = (target: string) =>
+    toPromise(gateway.answer({ ...request, method: "GET", target } as never));
+  return { gateway, clock, status, probe, get };
 }
 
 test("a request waits through an election, and through the next one too", async () => {
@@ -93,4 +97,32 @@ test("under `server`, a node is live from the first time that it is ready, and r
   expect([await probe("live"), clock.nowMs]).toEqual([200, 6_000]);
   clock.nowMs++;
   expect([await probe("live"), clock.nowMs]).toEqual([200, 6_001]);
+});
+
+test.each([
+  ["S3", "/docs", "<Error"],
+  ["STS", "/?Action=AssumeRole", "<Type>Receiver</Type>"],
+  ["the admin API", "/minio/admin/v3/info", '{"Code":"ServiceUnavailable"'],
+])("%s tells its client why a node is not ready, and when to retry", async (_, target, text) => {
+  const response = await gatewayWith(() => "quorum").get(target);
+  expect(response).toMatchObject({
+    status: 503,
+    headers: { "x-cairn-error": "NOT_READY", "retry-after": "1" },
+    body: expect.stringContaining(text),
+  });
+});
+
+test("a failed health check has a cause, as has every other 500, 503 and 507", async () => {
+  const response = await gatewayWith(() => "quorum").get("/minio/health/ready");
+  expect(response?.headers["x-cairn-error"]).toBe("NOT_READY");
+  expect(slowDown().extras.headers).toEqual({ "x-cairn-error": "LOG_BUSY", "retry-after": "1" });
+  const causeOf = (code: string) => leaderError(code).extras.headers?.["x-cairn-error"];
+  const codes = ["AuditBacklog", "AuditBegan", "InsufficientStorage", "Unknown", "NoSuchKey"];
+  expect(codes.map(causeOf)).toEqual([
+    "LOG_BUSY",
+    "UNAVAILABLE",
+    "CHUNK_FULL",
+    "FAILED",
+    undefined,
+  ]);
 });

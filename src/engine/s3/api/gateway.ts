@@ -10,7 +10,7 @@ import { Future, spawn, type Task } from "../../host/task.ts";
 import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
 import type { Keyring } from "../policy/keys.ts";
-import { asS3Error, S3Error } from "../protocol/errors.ts";
+import { asS3Error, CAUSE_HEADER, S3Error } from "../protocol/errors.ts";
 import {
   hostNameOf,
   LaneNeeded,
@@ -56,6 +56,7 @@ export type GatewayOptions = {
 /** A request waits this long for a leader, as the store's own requests do. */
 const ELECTION_MS = 5_000;
 const ELECTION_POLL_MS = 20;
+export const NOT_READY_TEXT = "This node is not ready";
 /** The limit on concurrent listings. Each may need a store snapshot, and cannot wait for it once authorised. */
 const LISTINGS_MAX = 64;
 
@@ -194,8 +195,8 @@ export class S3Gateway {
     if (services !== null) return services;
     const health = this.options.health();
     const missing = health.missing.map(({ task, step }) => `${task}: ${step}`).join(", ");
-    throw new S3Error("ServiceUnavailable", `This node is not ready (${missing || "starting"}).`, {
-      headers: { "retry-after": String(retryAfterSeconds(health)) },
+    throw new S3Error("ServiceUnavailable", `${NOT_READY_TEXT} (${missing || "starting"}).`, {
+      headers: { [CAUSE_HEADER]: "NOT_READY", "retry-after": String(retryAfterSeconds(health)) },
     });
   }
 

@@ -2,7 +2,7 @@
  * S3's own error codes, with their HTTP status and default message, and how the engine's errors
  * appear to an S3 client.
  */
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, type ErrorCode } from "../../base/errors.ts";
 
 const CODES = {
   AccessControlListNotSupported: [400, "The bucket does not allow ACLs."],
@@ -88,6 +88,23 @@ const CODES = {
 
 export type S3Code = keyof typeof CODES;
 
+/** The header with Cairn's own error code, in the response to a request that the node could not carry out. */
+export const CAUSE_HEADER = "x-cairn-error";
+
+type FailureCode = {
+  [Code in S3Code]: (typeof CODES)[Code][0] extends 500 | 503 | 507 ? Code : never;
+}[S3Code];
+
+/** The cause of each failure of the node, unless the error names a more exact one. */
+const CAUSES: Partial<Record<S3Code, ErrorCode>> = {
+  AuditBacklog: "LOG_BUSY",
+  AuditBegan: "UNAVAILABLE",
+  InsufficientStorage: "CHUNK_FULL",
+  InternalError: "FAILED",
+  ServiceUnavailable: "UNAVAILABLE",
+  SlowDown: "LOG_BUSY",
+} satisfies Record<FailureCode, ErrorCode>;
+
 type Extras = {
   readonly headers?: Readonly<Record<string, string>>;
   /** Further elements of the error document. */
@@ -104,7 +121,11 @@ export class S3Error extends Error {
     super(message);
     this.code = code;
     this.status = CODES[code][0];
-    this.extras = extras;
+    const cause = CAUSES[code];
+    this.extras =
+      cause === undefined
+        ? extras
+        : { ...extras, headers: { [CAUSE_HEADER]: cause, ...extras.headers } };
   }
 }
 
@@ -143,9 +164,6 @@ export const slowDown = (): S3Error =>
 
 export const notImplemented = (what: string): S3Error =>
   new S3Error("NotImplemented", `${what} is not implemented.`);
-
-/** The header with Cairn's own error code, in the response to a request that the node could not carry out. */
-export const CAUSE_HEADER = "x-cairn-error";
 
 /** Converts a thrown error into an S3 error for the client. Returns null if the error is a bug. */
 export function asS3Error(error: unknown): S3Error | null {

@@ -9,12 +9,13 @@
  * the answer of any state that held while they were open.
  */
 
+import { lenientText } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
 import type { S3Admin } from "../../s3/admin/routes.ts";
-import { CAUSE_HEADER } from "../../s3/protocol/errors.ts";
+import { NOT_READY_TEXT } from "../../s3/api/gateway.ts";
 import type { ClientRequest, ClientResponse } from "../s3/exchange.ts";
 import type { SimS3Host } from "../s3/node.ts";
 import { failureCodeOf, outcomeText, type SimS3Request } from "../s3/replies.ts";
@@ -244,8 +245,10 @@ export class Referee {
     return sent;
   }
 
-  private checkGate(host: SimS3Host, { status, headers }: ClientResponse): void {
-    const isTurnedAway = status === 503 && !(CAUSE_HEADER in headers) && !host.isGateOpen();
+  private checkGate(host: SimS3Host, { status, headers, body }: ClientResponse): void {
+    // A request that the gate has let in can fail with the same code, so the message decides.
+    const isTurnedAway =
+      status === 503 && lenientText(body).includes(NOT_READY_TEXT) && !host.isGateOpen();
     const sinceMs = this.nowMs - (this.lastServedMs.get(host) ?? Number.NEGATIVE_INFINITY);
     if (isTurnedAway && host.isWhole && sinceMs < ELECTION_MS && !("x-cairn-version" in headers))
       this.sim.clients.violation ??= `A-gate ${host.self} served ${sinceMs} ms ago, and waits for no election`;

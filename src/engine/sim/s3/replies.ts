@@ -29,6 +29,9 @@ const CODE_OF_STATUS: Readonly<Record<number, ErrorCode>> = {
   503: "UNAVAILABLE",
 };
 
+/** The errors of S3 that say more than their cause. */
+const TELLING_ERRORS: readonly (string | null)[] = ["AuditBacklog", "AuditBegan", "SlowDown"];
+
 export const failedReply = (code: ErrorCode, message: string): VerbFailure => ({ code, message });
 /** The fields of the reply to an audit that must wait for records to reach the log. */
 export const AUDIT_LAGGING = { code: "NOT_READY", isLagging: true } as const;
@@ -49,14 +52,15 @@ export function refusalReply(
   // Only a real cluster's data can be sealed with a secret that the gateway lacks.
   if (cause === "BAD_CONFIG")
     return failedReply(cause, `${status}: the object is encrypted, and a world has no key`);
-  if (cause !== undefined) return failedReply(errorCodeOf(cause), `${status} ${cause}`);
   const code = CODE_OF_STATUS[status] ?? "FAILED";
-  if (status === 503 && !gateway.isGateOpen())
+  if (cause === "NOT_READY" && !gateway.isGateOpen())
     return failedReply(
       code,
       `503: ${gateway.self} has no leader or is catching up, so it does not serve S3`,
     );
-  return failedReply(code, `${status} ${error}`);
+  if (cause === undefined || TELLING_ERRORS.includes(error))
+    return failedReply(code, `${status} ${error}`);
+  return failedReply(errorCodeOf(cause), `${status} ${cause}`);
 }
 
 export function errorToReply({ code, row, message }: EngineError): VerbFailure {

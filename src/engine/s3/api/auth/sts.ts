@@ -47,10 +47,14 @@ const stsResponse = (status: number, root: string, ...children: string[]): S3Res
 });
 
 /** Builds an error in the format of STS, whose clients cannot parse an S3 error. */
-export function stsErrorResponse({ code, message, status }: S3Error, id: string): S3Response {
+export function stsErrorResponse(
+  { code, message, status, extras }: S3Error,
+  id: string,
+): S3Response {
   const fields = [leaf("Code", STS_CODES[code] ?? code), leaf("Message", message)];
-  const error = element("Error", leaf("Type", "Sender"), ...fields);
-  return stsResponse(status, "ErrorResponse", error, leaf("RequestId", id));
+  const error = element("Error", leaf("Type", status < 500 ? "Sender" : "Receiver"), ...fields);
+  const response = stsResponse(status, "ErrorResponse", error, leaf("RequestId", id));
+  return { ...response, headers: { ...response.headers, ...extras.headers } };
 }
 
 function durationSecondsIn(given: string | undefined): number | null {

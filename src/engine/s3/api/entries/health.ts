@@ -4,7 +4,7 @@
  */
 
 import { immediateTask } from "../../../host/task.ts";
-import { S3Error } from "../../protocol/errors.ts";
+import { CAUSE_HEADER, S3Error } from "../../protocol/errors.ts";
 import type { RequestTarget, S3Request } from "../../protocol/request.ts";
 import type { EntryPoint } from "./entry-point.ts";
 import { S3_ENTRY } from "./s3.ts";
@@ -33,7 +33,9 @@ export const HEALTH_ENTRY: EntryPoint = {
     immediateTask(() => {
       visit.operation = "Health";
       const isWell = gate.isWell(healthCheckIn(visit.request, target) ?? "ready");
-      return { status: isWell ? 200 : 503, headers: {} };
+      return isWell
+        ? { status: 200, headers: {} }
+        : { status: 503, headers: { [CAUSE_HEADER]: "NOT_READY" } };
     }),
   refusal: S3_ENTRY.refusal,
 };
