@@ -49,7 +49,7 @@ test("a test file is found in any tier of CI", () => {
 test("when the recorded seed misses, the search goes on to one that fails only with the bug", () => {
   const search = (fails: (seed: number, hasBug: boolean) => boolean): unknown => {
     const runSeed = (seed: number): unknown => ({
-      violation: fails(seed, Reflect.get(globalThis, "mutant") === "x")
+      violation: fails(seed, Reflect.get(globalThis, "mutantsOn")?.has("x") === true)
         ? { invariant: "I2" }
         : null,
     });
