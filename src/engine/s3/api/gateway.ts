@@ -56,7 +56,6 @@ export type GatewayOptions = {
 /** A request waits this long for a leader, as the store's own requests do. */
 const ELECTION_MS = 5_000;
 const ELECTION_POLL_MS = 20;
-export const NOT_READY_TEXT = "This node is not ready";
 /** The limit on concurrent listings. Each may need a store snapshot, and cannot wait for it once authorised. */
 const LISTINGS_MAX = 64;
 
@@ -195,7 +194,7 @@ export class S3Gateway {
     if (services !== null) return services;
     const health = this.options.health();
     const missing = health.missing.map(({ task, step }) => `${task}: ${step}`).join(", ");
-    throw new S3Error("ServiceUnavailable", `${NOT_READY_TEXT} (${missing || "starting"}).`, {
+    throw new S3Error("ServiceUnavailable", `This node is not ready (${missing || "starting"}).`, {
       headers: { [CAUSE_HEADER]: "NOT_READY", "retry-after": String(retryAfterSeconds(health)) },
     });
   }

@@ -9,13 +9,11 @@
  * the answer of any state that held while they were open.
  */
 
-import { lenientText } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
 import type { S3Admin } from "../../s3/admin/routes.ts";
-import { NOT_READY_TEXT } from "../../s3/api/gateway.ts";
 import type { ClientRequest, ClientResponse } from "../s3/exchange.ts";
 import type { SimS3Host } from "../s3/node.ts";
 import { failureCodeOf, outcomeText, type SimS3Request } from "../s3/replies.ts";
@@ -237,20 +235,19 @@ export class Referee {
   private send(via: NodeId, { text, request }: Pick<Probe, "text" | "request">): Sent {
     const { cluster, clients } = this.sim;
     const [host, sentMs] = [cluster.nodeAt(via), this.nowMs];
+    const wasShut = host?.isGateOpen() === false;
     const read = (response: ClientResponse): undefined => {
       sent.response = response;
-      if (host !== null) this.checkGate(host, response);
+      if (host !== null) this.checkGate(host, response, wasShut && this.nowMs === sentMs);
     };
     const sent: Sent = { sentMs, response: null, request: clients.send(via, text, request, read) };
     return sent;
   }
 
-  private checkGate(host: SimS3Host, { status, headers, body }: ClientResponse): void {
-    // A request that the gate has let in can fail with the same code, so the message decides.
-    const isTurnedAway =
-      status === 503 && lenientText(body).includes(NOT_READY_TEXT) && !host.isGateOpen();
+  /** `isAtOnce` says that the request found the gate shut, and was answered in the same instant. */
+  private checkGate(host: SimS3Host, { status }: ClientResponse, isAtOnce: boolean): void {
     const sinceMs = this.nowMs - (this.lastServedMs.get(host) ?? Number.NEGATIVE_INFINITY);
-    if (isTurnedAway && host.isWhole && sinceMs < ELECTION_MS && !("x-cairn-version" in headers))
+    if (status === 503 && isAtOnce && host.isWhole && sinceMs < ELECTION_MS)
       this.sim.clients.violation ??= `A-gate ${host.self} served ${sinceMs} ms ago, and waits for no election`;
     if (status < 500 && host.isGateOpen()) this.lastServedMs.set(host, this.nowMs);
   }
