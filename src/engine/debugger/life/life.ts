@@ -68,6 +68,11 @@ export class Life {
     return assessWorld(this.sim.operations);
   }
 
+  /** Whether a command that begins with these words still runs. */
+  isRunning(words: string): boolean {
+    return this.runner.open.requests().some(({ text }) => text.startsWith(words));
+  }
+
   /** Runs a line. Throws BrokenInvariant if it breaks an invariant. */
   type(line: string): LineResult {
     const { runner, sim } = this;

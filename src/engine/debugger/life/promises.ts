@@ -52,7 +52,10 @@ function insist(life: Life, promise: string, obstacleNow: () => string | null): 
 
 /** The running members must copy what the lost ones had, without a command. */
 function requireCopies(life: Life): void {
-  const working = (): NodeId[] => life.running.filter((id) => life.sim.s3.cluster.isGateOpen(id));
+  const { cluster } = life.sim.s3;
+  const takesCopies = (id: NodeId): boolean =>
+    cluster.isGateOpen(id) && !cluster.nodeAt(id)?.leaving().includes(id);
+  const working = (): NodeId[] => life.running.filter(takesCopies);
   const isSettled = (): boolean => life.health.overview.leader !== null && !life.hasHiddenDamage;
   insist(life, "Life-heals the accidents have ended", () =>
     isSettled() ? checkHealed(life.sim.s3, working()) : null,

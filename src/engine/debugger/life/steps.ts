@@ -30,7 +30,8 @@ export function limitSpace(life: Life, id: NodeId, room: string): void {
 /** Loses the whole machines that health can spare, or one data disk, or a bit of a file. */
 function loss(life: Life, kind: "node" | "nodes" | "zone" | "disk" | "bit"): void {
   const health = settledHealth(life);
-  if (health === null) return;
+  // Health does not know of a removal that a command has yet to ask for.
+  if (health === null || life.isRunning("node remove")) return;
   const id = life.anyMember();
   const zone = health.overview.zones.find(({ nodes, survives }) => survives && nodes.includes(id));
   const lost = kind === "nodes" ? [...new Set([id, life.anyMember()])] : [id];
@@ -62,6 +63,12 @@ function bringBack(life: Life): void {
   const id = life.pick(...down);
   const isLost = life.sim.members.emptied.has(id);
   life.type(`${isLost ? life.pick("start", "node replace", "node remove") : "start"} ${id}`);
+}
+
+/** The leader refuses a removal that leaves no majority, but it learns of a loss only when a lease ends. */
+function removeMember(life: Life): void {
+  if (life.sim.members.emptied.size > 0) life.type("sleep 2s");
+  command(life, `node remove ${life.anyMember()}`);
 }
 
 function changeDisks(life: Life): void {
@@ -115,7 +122,7 @@ export const OPERATOR_STEPS: Readonly<Record<string, (life: Life) => unknown>> =
   add: (life) =>
     life.members.length < MEMBERS_MAX &&
     command(life, `node add n${life.fresh()}${life.pick("", "", "", " --no-vote")}`),
-  remove: (life) => command(life, `node remove ${life.anyMember()}`),
+  remove: removeMember,
   role: changeRole,
   zone: (life) => life.type(`node zone ${life.anyMember()} ${life.pick(...ZONES)}`),
   promote: (life) => command(life, `log promote ${life.via()}`),

@@ -43,6 +43,8 @@ const keysOf = (birth: Uint8Array) => publicKeyTexts(publicKeysOf(sha256OfText(b
 export class SimMembership {
   /** The nodes whose disks are lost, until they are replaced or admitted again. */
   readonly emptied = new Set<NodeId>();
+  /** The nodes that run on an empty directory, and wait to be admitted. */
+  private readonly applicants = new Set<NodeId>();
   private readonly services: SimServices;
   private readonly auto: LogAutomation;
   private readonly checkers: readonly Checker[];
@@ -87,7 +89,9 @@ export class SimMembership {
 
   private *rejoin(operations: Operations, id: NodeId): Task {
     const { world } = this.services.paxos;
+    this.applicants.add(id);
     const welcome = yield* requestAdmission(operations, id);
+    this.applicants.delete(id);
     if (welcome === null) return;
     const setup = world.setupOf(id);
     if (setup.policySource !== "kept")
@@ -122,6 +126,8 @@ export class SimMembership {
 
   /** Runs `node replace` as if the node's directory were moved aside, and starts the node. */
   *replace(deps: CommandDeps, id: NodeId): Task {
+    // The command needs the directory, which a waiting node has locked.
+    if (this.applicants.has(id)) this.services.paxos.world.crashNode(id);
     const plan = yield* planReplacement(deps, id);
     if (!(yield* confirmReplacement(deps, plan, { dir: `./${id}`, isNewIdentity: true }))) return;
     const birth = this.services.paxos.freshBirth(id);
