@@ -50,9 +50,10 @@ function loss(life: Life, kind: "node" | "nodes" | "zone" | "disk" | "bit"): voi
 /** Stops a node if its drain says that the others can do without it. */
 function drain(life: Life): void {
   const id = life.via();
-  if (settledHealth(life) === null || life.type(`node drain ${id} timeout=3s`).code !== null)
-    return;
-  if (life.members.length > 2) suffer(life, [`stop ${id}`]);
+  const health = settledHealth(life);
+  if (health === null || life.type(`node drain ${id} timeout=3s`).code !== null) return;
+  // A drain says nothing about a service that is down without it.
+  if (life.members.length > 2 && isSurvived(health, [])) suffer(life, [`stop ${id}`]);
   life.type(`restart ${id}`);
 }
 

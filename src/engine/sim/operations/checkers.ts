@@ -95,11 +95,13 @@ export function checkHealthy(operations: Operations, s3Checkers: S3Checkers): st
   const wrong = (what: string): string => `O-healthy the cluster is called healthy, but ${what}`;
   const lacking = paxos.nodeIds.find((id) => !paxos.isUp(id) || paxos.isCopying(id));
   if (lacking !== undefined) return wrong(`${lacking} does not run with a whole store`);
-  for (const { name, epoch, mirrors } of volumeMapsOf(operations))
-    for (const { node, isClean } of epoch === 0 ? [] : mirrors)
+  // A volume that was never used holds nothing of its own, and gets its mirrors at the first use.
+  const used = volumeMapsOf(operations).filter(({ epoch }) => epoch > 0);
+  for (const { name, mirrors } of used)
+    for (const { node, isClean } of mirrors)
       if (!isClean || volumes.nodeOf(node as NodeId, name)?.localMirror(name) == null)
         return wrong(`${node} has no clean mirror of ${name}`);
-  for (const { name, plan, mirrors } of volumeMapsOf(operations))
+  for (const { name, plan, mirrors } of used)
     if (mirrors.length < Math.min(plan?.mirrors ?? 0, paxos.nodeIds.length))
       return wrong(`${name} has ${mirrors.length} of its ${plan?.mirrors} mirrors`);
   for (const chunk of s3Checkers.chunks) {
