@@ -11,9 +11,9 @@ import {
   requireNewestDisk,
 } from "../../operations/recover.ts";
 import { lossLines, lossRefusal } from "../../operations/recover-loss.ts";
-import { chunkAt } from "../../s3/metadata/chunk-table.ts";
+import { chunkAt, owedChunks } from "../../s3/metadata/chunk-table.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
-import { chunkName, keyParts, prefixes } from "../../s3/metadata/schema.ts";
+import { chunkName } from "../../s3/metadata/schema.ts";
 import { adminNodeOf } from "../../sim/operations/admin-transport.ts";
 import { layoutText } from "../../sim/s3/layout-text.ts";
 import { applyFlush } from "../../sim/world/disk.ts";
@@ -107,11 +107,13 @@ function surroundingsOf({ paxos, operations }: RealSim, recovery: PlannedRecover
 function chunkLines({ paxos }: RealSim): string[] {
   const { view, version } = paxos.known();
   const rows = new S3Rows(view, version);
-  const owed = rows.page(prefixes.owed, prefixes.owed, CHUNKS_SHOWN_MAX + 1);
-  const lines = owed.slice(0, CHUNKS_SHOWN_MAX).map(({ key }) => {
-    const id = keyParts.chunk(key);
-    return `${chunkName(id)}: listed ${layoutText(chunkAt(rows, id) ?? { holders: [], shards: [] })}`;
-  });
+  const owed = owedChunks(rows, CHUNKS_SHOWN_MAX + 1);
+  const lines = owed
+    .slice(0, CHUNKS_SHOWN_MAX)
+    .map(
+      (id) =>
+        `${chunkName(id)}: listed ${layoutText(chunkAt(rows, id) ?? { holders: [], shards: [] })}`,
+    );
   if (owed.length > CHUNKS_SHOWN_MAX) lines.push("… and more");
   return lines.length === 0 ? ["no chunk has too few copies"] : lines;
 }

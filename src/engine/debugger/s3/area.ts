@@ -8,10 +8,10 @@ import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
 import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
-import { chunkAt, codingIn } from "../../s3/metadata/chunk-table.ts";
+import { chunkAt, codingIn, owedChunks } from "../../s3/metadata/chunk-table.ts";
 import { type Layout, nodesOf } from "../../s3/metadata/layout.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
-import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX, prefixes } from "../../s3/metadata/schema.ts";
+import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX } from "../../s3/metadata/schema.ts";
 import { isBucketName } from "../../s3/protocol/request.ts";
 import { runAccessSeed } from "../../sim/access/seed.ts";
 import type { S3Clients } from "../../sim/s3/clients.ts";
@@ -316,7 +316,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     run(sim) {
       const rows = sim.cluster.rowsAt(sim.cluster.newest());
       if (rows === null) return status(sim);
-      const owed = pluralized([...rows.scan(prefixes.owed)].length, "chunk");
+      const owed = pluralized(owedChunks(rows, Number.POSITIVE_INFINITY).length, "chunk");
       return [
         ...status(sim),
         `${pluralized(sim.buckets().length, "bucket")}; ${owed} with too few ${codingIn(rows) === null ? "copies" : "copies or shards"}`,

@@ -25,6 +25,7 @@ import type { ExpiryReport } from "../chunks/garbage/expiry.ts";
 import { emptyCensus, type HolderCensus } from "../chunks/repair/census.ts";
 import type { LostObjects } from "../chunks/repair/lost.ts";
 import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
+import { owedChunks } from "../metadata/chunk-table.ts";
 import { type SubscriberLag, subscriberLags } from "../metadata/feed/read.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
@@ -212,7 +213,10 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     version: rows.version,
     buckets: count(rows, prefixes.bucket),
     uploads: count(rows, prefixes.upload),
-    underReplicated: Math.max(count(rows, prefixes.owed), countLacking(table, spreads)),
+    underReplicated: Math.max(
+      owedChunks(rows, STATUS_ROWS_MAX).length,
+      countLacking(table, spreads),
+    ),
     isGcHeld: rows.has(rowKeys.gcHold()),
     confined: confined && Object.fromEntries(confined),
     coding: codingSummaryOf(table, rows),

@@ -41,6 +41,8 @@ import {
   codingRow,
   codingTotalsRow,
   type FreedFile,
+  keyParts,
+  prefixes,
   rowKeys,
 } from "./schema.ts";
 import { recountSpread } from "./spreads.ts";
@@ -71,6 +73,16 @@ export function layoutRulesIn(rows: S3Rows): LayoutRules {
 export function chunkAt(rows: S3Rows, id: ChunkId): Chunk | null {
   const row = rows.get(rowKeys.chunk(id), chunkRow);
   return row && { id, ...row };
+}
+
+/**
+ * Lists the first chunks that were short of a file when their rows were written. A cluster of fewer than
+ * three members owes none, although its rows from before it shrank still say so.
+ */
+export function owedChunks(rows: S3Rows, countMax: number): ChunkId[] {
+  const page = rows.page(prefixes.owed, prefixes.owed, countMax);
+  if (page.length > 0 && layoutRulesIn(rows).staying.length < COPY_COUNT) return [];
+  return page.map(({ key }) => keyParts.chunk(key));
 }
 
 export class ChunkTable {

@@ -5,10 +5,12 @@
  *   S-healed  every chunk survives what its class promises, or as much as the working members allow
  *   S-undone  no chunk keeps files that complete no form, but for a code that waits for a member
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { zoneOf } from "../../base/zones.ts";
 import { readMarginOf } from "../../health/coding.ts";
 import { codingSummaryOf } from "../../s3/admin/coding.ts";
+import { owedChunks } from "../../s3/metadata/chunk-table.ts";
 import { codeName } from "../../s3/metadata/codes.ts";
 import {
   formsOf,
@@ -21,7 +23,7 @@ import {
   nodesOfForm,
   promisedLosses,
 } from "../../s3/metadata/layout.ts";
-import { type Chunk, COPY_COUNT, chunkName, prefixes } from "../../s3/metadata/schema.ts";
+import { type Chunk, COPY_COUNT, chunkName } from "../../s3/metadata/schema.ts";
 import { countNeeding } from "../../s3/metadata/spread-counts.ts";
 import { spreadsIn } from "../../s3/metadata/spreads.ts";
 import { liveChunks } from "./checkers.ts";
@@ -41,7 +43,7 @@ export function checkMargin(sim: S3Sim): string | null {
   const serving = members.filter((id) => cluster.nodeAt(id) !== null);
   const spreads = spreadsIn(rows);
   const coding = codingSummaryOf(host.table, rows);
-  const underReplicated = [...rows.scan(prefixes.owed)].length;
+  const underReplicated = owedChunks(rows, Number.POSITIVE_INFINITY).length;
   const margin = readMarginOf({ members, serving }, { spreads, coding, underReplicated });
   const found = liveChunks(rows).map((chunk) => ({ chunk, files: intactOn(sim, chunk, serving) }));
   const lostWithout = (lost: readonly NodeId[]): Chunk | undefined =>
