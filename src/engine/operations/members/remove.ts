@@ -12,7 +12,7 @@ import { requestHandover } from "../drain.ts";
 import { callAnyNode } from "../round-robin.ts";
 import type { StatusAnswer } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
-import type { NoPromptDeps } from "../waiting.ts";
+import { filterNodes, type NoPromptDeps } from "../waiting.ts";
 import { fetchVolumes, requireSpareMirrors, volumesOn } from "./held-volumes.ts";
 import {
   amendMember,
@@ -36,6 +36,7 @@ import {
   type RemovalRequest,
   removalPlanText,
 } from "./removal-plan.ts";
+import { untilStored } from "./stored.ts";
 
 /** A removal's result. `version` is null if an earlier run did it. `isChecked`: all chunks have other copies. */
 type Removed = { readonly version: number | null; readonly isChecked: boolean };
@@ -78,7 +79,19 @@ export function* removeMember(
       );
     if (!isGone || !deps.cluster.nodes.some((node) => node.id === id)) throw error;
   }
+  yield* untilRemovalStored(removal);
   return { version, isChecked: isMarked || removal.census.chunks === 0 };
+}
+
+/** Until the others have stored the removal, they would wait for the member's vote after a power cut. */
+function* untilRemovalStored({ id, all, others }: RemovalPlan): Task {
+  const { version, members } = yield* callAnyNode(others, "GET /members");
+  const rest = filterNodes(all, (node) => node.id !== id);
+  yield* untilStored(rest, members, {
+    version,
+    action: `removes ${id}`,
+    caution: `keep the directory of ${id}`,
+  });
 }
 
 /** Passes the member's roles to its successors, and stops placing data on it. Returns false if it is not in the map. */

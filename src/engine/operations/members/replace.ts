@@ -14,7 +14,7 @@ import { statusesOf } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
 import { filterNodes, type NoPromptDeps } from "../waiting.ts";
 import { fetchVolumes, mirrorImpactText, volumesOn } from "./held-volumes.ts";
-import { amendMember, rolesForMap, STATUS_TIMEOUT_MS } from "./log-roles.ts";
+import { amendMember, rolesForMap } from "./log-roles.ts";
 import {
   fetchMembers,
   type MapMember,
@@ -24,6 +24,7 @@ import {
   votersIn,
 } from "./members-now.ts";
 import type { Role } from "./roles.ts";
+import { untilStored } from "./stored.ts";
 
 const AGAIN_MS = 50;
 const REJOIN_AGAIN_MS = 250;
@@ -127,7 +128,13 @@ export function* commitReplacement(
   if (disk.isMoved) yield* amendMember(others, { id, roles: rolesForMap(roles) });
   const body = { ...changeOf(members, member), id, ...disk };
   const { version } = yield* callAnyNode(others, "POST /members/change", { body });
-  if (member !== null) yield* untilStored(others, votersIn(members), id, version);
+  // If only the leader had applied it, and its disk were lost, no member would count the new disk's vote.
+  if (member !== null)
+    yield* untilStored(others, votersIn(members), {
+      version,
+      action: `replaces the disk of ${id}`,
+      caution: "no other disk may be lost",
+    });
   return version;
 }
 
@@ -196,39 +203,5 @@ function* phasesOf(deps: NoPromptDeps, ids: readonly string[]): Task<Map<string,
     answers.flatMap(({ value }) =>
       value?.paxos != null && ids.includes(value.id) ? [[value.id, value.paxos.phase]] : [],
     ),
-  );
-}
-
-/**
- * Waits until a majority has applied the replacement's version. If only the leader had, and its disk
- * were lost, no member would count the new disk's vote.
- */
-function* untilStored(
-  deps: NoPromptDeps,
-  members: readonly MapMember[],
-  id: string,
-  version: number,
-): Task {
-  const { cluster, timeoutMs } = deps;
-  const wanted = majorityAmong(members.length);
-  const untilMs = deps.monotonicMs() + timeoutMs;
-  const stored = new Set<unknown>();
-  while (deps.monotonicMs() < untilMs) {
-    for (const { value } of yield* statusesOf(
-      deps,
-      cluster.nodes,
-      Math.min(timeoutMs, STATUS_TIMEOUT_MS),
-    ))
-      if ((value?.paxos?.applied ?? 0) >= version) stored.add(value?.id);
-    if (members.filter((member) => stored.has(member.id)).length >= wanted) return;
-    yield* sleep(deps, AGAIN_MS, "stored");
-  }
-  const lacking = memberNamesText(
-    members.filter((member) => member.id !== id && !stored.has(member.id)),
-  );
-  const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;
-  throw new EngineError(
-    "TIMEOUT",
-    `${text}. Until it has, no other disk may be lost; check \`cairn kv status\` and run this again`,
   );
 }
