@@ -295,6 +295,19 @@ test("an unfinished removal of the storage role is a problem, with both ways out
   ]);
 });
 
+test.each(["leaving", "closingStorages"])(
+  "a node in %s takes no log entries, so it is no spare for their storage",
+  async (mark) => {
+    const paxos = { [mark]: ["c"] };
+    const leader = node("a", { status: { paxos, log: { merge: { readCount: 0 } } } });
+    const { quorums } = await overviewOf(leader, ...all({ status: { paxos } }).slice(1));
+    expect(quorums.find(({ name }) => name === "log storage")).toMatchObject({
+      available: ["a", "b"],
+      margin: 0,
+    });
+  },
+);
+
 test("a node whose disk is stalled counts towards no quorum", async () => {
   const clock = spyOn(performance, "now").mockReturnValue(0);
   const facts = { last: 9, applied: 9, isFull: false };

@@ -73,6 +73,8 @@ export function assessQuorums(
     ...(primary === null ? [] : withRole("primary")),
     ...withRole("secondary"),
   ].filter((id) => id !== primary);
+  // These members have the storage role until their command ends, but take no entries.
+  const closed = [...seen.leaving, ...seen.closingStorages];
   const hasS3 = nodes.some(({ status }) => status?.security.listen.s3 != null);
   const stores = storesOf(seen).map(({ id }) => id);
   const grow = "add a member with `cairn node add NODE`";
@@ -125,7 +127,7 @@ export function assessQuorums(
       ofLog(LOG_STORAGE, "no entry gets a receipt", "storage"),
       withRole("storage"),
       log?.storagequorum ?? 0,
-      (node) => !isGaugeSet(node, METRICS.diskLow),
+      (node) => !isGaugeSet(node, METRICS.diskLow) && !closed.includes(node.id),
     ),
     hasS3 && reads.margin < writes.margin && s3?.buckets !== 0 ? reads : writes,
     ...volumes.map(({ name, state, writeQuorum, mirrors }) =>
