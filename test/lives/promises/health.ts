@@ -14,6 +14,12 @@ export type Status = {
     readonly members: readonly string[];
     readonly margin: number;
   }[];
+  readonly volumes:
+    | readonly {
+        readonly writeQuorum: number;
+        readonly mirrors: readonly { readonly state: string; readonly reason: string | null }[];
+      }[]
+    | null;
   readonly log: { readonly primary: string };
   readonly s3: {
     readonly lossesSurvived: number | null;
@@ -47,8 +53,15 @@ export async function statusOf(
 }
 
 /** How many further nodes the status says that all stored data can do without. The log's roles move by themselves. */
-export const marginOf = ({ quorums }: Status): number =>
-  Math.min(...quorums.filter(({ name }) => !name.startsWith("log")).map(({ margin }) => margin));
+export function marginOf({ quorums, volumes }: Status): number {
+  if (volumes === null) return 0;
+  const ofVolumes = volumes.map(
+    ({ mirrors, writeQuorum }) =>
+      mirrors.filter(({ state, reason }) => state === "clean" && !reason).length - writeQuorum,
+  );
+  const ofServices = quorums.filter(({ name }) => !name.startsWith("log"));
+  return Math.min(...ofServices.map(({ margin }) => margin), ...ofVolumes);
+}
 
 const isHealthy = ({ state }: Status): boolean => state === "healthy";
 

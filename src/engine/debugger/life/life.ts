@@ -45,6 +45,8 @@ export class Life {
   readonly cleanups = new Set<string>();
   /** Whether a disk has damage that no scrub has looked for, so that health cannot know of it. */
   hasHiddenDamage = false;
+  /** Whether roles were changed so lately that health may still show the old ones. */
+  areRolesNew = false;
   private readonly runner: VerbRunner;
   private lastNumber = 0;
 

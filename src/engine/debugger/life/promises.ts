@@ -5,10 +5,13 @@
  *   Life-health  after a loss that health said would be survived, all data is read and writes are taken
  *   Life-heals   once the accidents end, the cluster gets healthy, by itself or by the lines of `doctor`
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import type { Assessment } from "../../health/assess.ts";
+import { isGaugeSet } from "../../health/members.ts";
 import { LOG_PRIMARY } from "../../health/quorums.ts";
+import { METRICS } from "../../http/metrics.ts";
 import { findingsOfWorld } from "../../sim/operations/assessment.ts";
 import { checkHealthy } from "../../sim/operations/checkers.ts";
 import { checkHealed } from "../../sim/s3/health-checks.ts";
@@ -53,8 +56,11 @@ function insist(life: Life, promise: string, obstacleNow: () => string | null): 
 /** The running members must copy what the lost ones had, without a command. */
 function requireCopies(life: Life): void {
   const { cluster } = life.sim.s3;
+  // The only disk of a node may have failed, and then waits for the operator.
+  const hasNoRoom = (id: NodeId): boolean =>
+    life.health.nodes.some((node) => node.id === id && isGaugeSet(node, METRICS.chunkStoreFull));
   const takesCopies = (id: NodeId): boolean =>
-    cluster.isGateOpen(id) && !cluster.nodeAt(id)?.leaving().includes(id);
+    cluster.isGateOpen(id) && !cluster.nodeAt(id)?.leaving().includes(id) && !hasNoRoom(id);
   const working = (): NodeId[] => life.running.filter(takesCopies);
   const isSettled = (): boolean => life.health.overview.leader !== null && !life.hasHiddenDamage;
   insist(life, "Life-heals the accidents have ended", () =>
@@ -89,7 +95,11 @@ function settle(life: Life, pause = NOTICE): void {
 export function settledHealth(life: Life): Assessment | null {
   endAccidents(life);
   // A short pause finds a cluster that is still refilling or resyncing.
-  settle(life, life.pick("sleep 1ms", "sleep 100ms", NOTICE));
+  const pause = life.pick("sleep 1ms", "sleep 100ms", NOTICE);
+  // Health does not know of a change that a command has yet to ask for.
+  if (life.isRunning("node remove") || life.isRunning("node role")) return null;
+  settle(life, life.areRolesNew ? NOTICE : pause);
+  life.areRolesNew = false;
   if (life.hasHiddenDamage) {
     life.hasHiddenDamage = life.type("scrub").code !== null;
     life.type(NOTICE);

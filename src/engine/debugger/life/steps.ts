@@ -30,8 +30,7 @@ export function limitSpace(life: Life, id: NodeId, room: string): void {
 /** Loses the whole machines that health can spare, or one data disk, or a bit of a file. */
 function loss(life: Life, kind: "node" | "nodes" | "zone" | "disk" | "bit"): void {
   const health = settledHealth(life);
-  // Health does not know of a removal that a command has yet to ask for.
-  if (health === null || life.isRunning("node remove")) return;
+  if (health === null) return;
   const id = life.anyMember();
   const zone = health.overview.zones.find(({ nodes, survives }) => survives && nodes.includes(id));
   const lost = kind === "nodes" ? [...new Set([id, life.anyMember()])] : [id];
@@ -100,6 +99,7 @@ function changeMirrors(life: Life): void {
 function changeRole(life: Life): void {
   const edit = `${life.pick("add", "remove")} ${life.pick("secondary", "storage", "frontend")}`;
   command(life, `node role ${life.anyMember()} ${edit}`);
+  life.areRolesNew = true;
 }
 
 /** Only one clock may be wrong, so it is always that of the first founder. */
