@@ -298,9 +298,9 @@ test("an unfinished removal of the storage role is a problem, with both ways out
 test.each(["leaving", "closingStorages"])(
   "a node in %s takes no log entries, so it is no spare for their storage",
   async (mark) => {
-    const paxos = { [mark]: ["c"] };
-    const leader = node("a", { status: { paxos, log: { merge: { readCount: 0 } } } });
-    const { quorums } = await overviewOf(leader, ...all({ status: { paxos } }).slice(1));
+    const members = ["a", "b", "c"].map((id) => ({ id, roles: ["storage"], admin: "" }));
+    const status = { members, paxos: { [mark]: ["c"] }, log: { storagequorum: 2 } };
+    const { quorums } = await overviewOf(...all({ status }));
     expect(quorums.find(({ name }) => name === "log storage")).toMatchObject({
       available: ["a", "b"],
       margin: 0,

@@ -42,6 +42,8 @@ export class Stuck extends Error {}
 export class Site {
   readonly name: string;
   style: Style;
+  /** A prepared cluster has the log's key only on its primary, and a restore keeps it so. */
+  readonly hasOneLogKey: boolean;
   hasTls = false;
   machines: Machine[] = [];
   readonly declared: Declared = { key: null, buckets: new Map(), users: new Map() };
@@ -59,6 +61,7 @@ export class Site {
     this.shell = shell;
     this.name = name;
     this.style = style;
+    this.hasOneLogKey = style === "prepared" || style === "up";
     this.network = name === "east" ? "127.0.1" : "127.0.2";
   }
 

@@ -158,9 +158,8 @@ export const accidentSteps: readonly Step[] = [
     async run(life, dice) {
       const { east } = life;
       needs(east.isWhole && east.machines.length >= 3);
-      // A prepared cluster has one copy of the log's key.
       needs(
-        east.style === "peers" ||
+        !east.hasOneLogKey ||
           shuffled(dice, east.up)
             .slice(0, 3)
             .every(({ name }) => name !== "a"),
@@ -194,16 +193,16 @@ export const accidentSteps: readonly Step[] = [
       const { east, notes } = life;
       const lostCount = Math.ceil(east.machines.length / 2);
       needs(east.isWhole && east.style === "peers" && east.machines.length >= 3);
-      const { s3, quorums } = await statusOf(east);
+      const { s3, volumes: mirrored } = await statusOf(east);
       needs(lostCount <= (s3?.lossesSurvived ?? 0));
       const volumes = [...notes.images.keys()].filter((name) => !name.includes(":"));
-      const mirrored = quorums.filter(({ name }) => name.startsWith("volume"));
-      needs(mirrored.every(({ members }) => members.length > lostCount));
+      needs(mirrored?.every(({ mirrors }) => mirrors.length > lostCount));
+      const machines = shuffled(dice, east.machines);
+      const lost = machines.slice(0, lostCount);
+      needs(!east.hasOneLogKey || lost.every(({ name }) => name !== "a"));
       // The manual gives up the writes of the last two seconds.
       life.shell.note(`# the status says that objects survive ${s3?.lossesSurvived} lost disks`);
       await life.shell.run("sleep 3");
-      const machines = shuffled(dice, east.machines);
-      const lost = machines.slice(0, lostCount);
       await east.stop("crash", ...lost);
       await recover(life, machines.slice(lostCount), lost);
       for (const name of volumes) await life.cairn(`volume recover ${name} --accept-loss --yes`);

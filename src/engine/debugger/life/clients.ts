@@ -135,7 +135,8 @@ function useSnapshot(life: Life): void {
 /** An entry without a receipt may or may not reach the log, so it gets no note. */
 function addEntry(life: Life): boolean {
   const text = `e${life.fresh()}`;
-  const hasReceipt = life.type(`add * text=${text}`).code === null;
+  const storage = life.pick(...life.sim.log.scenario.shape.storages);
+  const hasReceipt = life.type(`add ${storage} text=${text}`).code === null;
   if (hasReceipt) life.note(`entry ${text}`, () => "log tail text from=0", text, true);
   return hasReceipt;
 }
