@@ -58,6 +58,7 @@ test("a node that a recovery has left out is told to rejoin, since a start would
       nonVoters,
     });
   expect(fixAmong(["n1"], [])).toMatch(/^if the cluster was recovered.*`cairn node rejoin DIR`/);
+  expect(fixAmong(["n1"], [])).toContain("`cairn node remove n2` was interrupted");
   expect(fixAmong(["n1", "n2"], [])).not.toContain("rejoin");
   expect(fixAmong(["n1"], ["n2"])).not.toContain("rejoin");
 });

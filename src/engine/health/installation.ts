@@ -36,16 +36,19 @@ export function replaceAdvice(id: string, installation: Installation | undefined
     : "start it with the same --peers on an empty directory";
 }
 
-/** Begins the advice for a node that is no member, since its disk may have the only copy of some data. */
-export const REJOIN_FIRST =
-  "if the cluster was recovered without it, stop it and run `cairn node rejoin DIR` on its machine, which keeps its data; otherwise ";
+/**
+ * Begins the advice for a node that is listed, but is no member. A recovery and half of a removal both leave
+ * that state. After a recovery, its disk may have the only copy of some data.
+ */
+export const leftOutAdvice = (id: string): string =>
+  `if the cluster was recovered without it, stop it and run \`cairn node rejoin DIR\` on its machine, which keeps its data; if \`cairn node remove ${shellQuote(id)}\` was interrupted, run it again; otherwise `;
 
 /** The fix for a node whose disk may not vote, as after it was put back to an older copy, or left out of a recovery. */
 export function votelessAdvice(id: string, { installation, paxos }: NodeStatus): string {
   const usual = installation?.peers
     ? `stop it, and move its directory aside for good; then ${replaceAdvice(id, installation)}`
     : 'see "Recovery" in docs/operations.md';
-  return (paxos?.isMember === false ? REJOIN_FIRST : "") + usual;
+  return (paxos?.isMember === false ? leftOutAdvice(id) : "") + usual;
 }
 
 /** How the cluster learns that a member has a new address. `host` is where the others look for it. */

@@ -278,12 +278,11 @@ export function nodeProblems(
   const states = nodes.flatMap(({ id: node, state, detail, isReached, status, gap }): Problem[] => {
     if (detail !== null) {
       const text = `node ${node} is ${state}: ${detail}`;
-      const fix =
-        status?.installation?.peers && status.missing.some(({ step }) => step === "replace")
-          ? votelessAdvice(node, status)
-          : status !== null
-            ? "deal with the other findings first, then follow it with `cairn status --watch`"
-            : "start it, or check the way to its admin port";
+      const fix = status?.missing.some(({ step }) => step === "replace")
+        ? votelessAdvice(node, status)
+        : status !== null
+          ? "deal with the other findings first, then follow it with `cairn status --watch`"
+          : "start it, or check the way to its admin port";
       const steps = status?.missing.map(({ step }) => step).join(", ");
       const gist = `node ${node} is ${state}${steps ? ` (${steps})` : ""}`;
       return [{ check: status !== null ? "health" : "reachability", node, text, gist, fix }];

@@ -8,8 +8,8 @@ import type { EngineError } from "../base/errors.ts";
 import {
   type Installation,
   installationAmong,
+  leftOutAdvice,
   moveAdvice,
-  REJOIN_FIRST,
   replaceAdvice,
   startAdvice,
 } from "./installation.ts";
@@ -27,7 +27,7 @@ const START_ANYHOW =
 /** A cluster of this many voters needs each of them to survive a failure. */
 const FEWEST_VOTERS = 3;
 
-/** Whether a node is listed, but is no member. It is then invited, or a recovery went on without it. */
+/** Whether a node is listed, but is no member. It is then invited, half removed, or left out by a recovery. */
 const isLeftOut = (id: string, nodes: readonly SurveyedNode[]): boolean =>
   nodes.some(
     ({ status }) =>
@@ -71,7 +71,7 @@ function fixForDownNode({ id, admin }: SurveyedNode, error: EngineError, survey:
   const ifLost = health.quorums.some((each) => each.name === "Paxos" && isQuorumLost(each))
     ? `if most disks are lost, see "A majority is lost" in docs/operations.md`
     : `if its disk is lost, ${replaceAdvice(id, installation)}${removalAdvice(id, survey, installation)}`;
-  const start = (isLeftOut(id, nodes) ? REJOIN_FIRST : "") + startAdvice(id, installation);
+  const start = (isLeftOut(id, nodes) ? leftOutAdvice(id) : "") + startAdvice(id, installation);
   if (problem === null) return `${start}, or check the way to ${admin}; ${ifLost}`;
   if (problem === "refused" || installation?.way === "kubernetes") return `${start}; ${ifLost}`;
   return `${error.hint}; if it has a new address, ${moveAdvice(id, new URL(admin).hostname, installation)}; ${ifLost}`;
