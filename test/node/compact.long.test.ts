@@ -1,4 +1,5 @@
 /** A compaction of a real disk, beside writes and readers. */
+
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -6,6 +7,7 @@ import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
+import { canMount, UNSHARE } from "../faults/small-disk.ts";
 
 const ROWS = 200;
 const keyOf = (number: number): Uint8Array => utf8(`kv/${String(number).padStart(4, "0")}`);
@@ -80,4 +82,14 @@ test("writes do not wait for a long reader that keeps a compaction from switchin
   await write(disk, 0);
   views.close(view);
   expect(await compaction).toMatchObject([{ file: "store/data.mdb", rows: ROWS - 1 }]);
+});
+
+test.skipIf(!canMount)("a compaction gives up before it takes the last of the disk", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "cairn-compact-"));
+  using _dir = { [Symbol.dispose]: () => rmSync(dir, { recursive: true }) };
+  const script = 'mount -t tmpfs -o size=128m none "$2" && exec "$0" "$@"';
+  const program = join(import.meta.dir, "compact-beside-upload.ts");
+  const ran = await Bun.$`${UNSHARE} sh -c ${script} ${process.execPath} ${program} ${dir}`.json();
+  expect(ran.code).toBe("STORE_FULL");
+  expect(ran.leastFreeMib).toBeGreaterThan(8);
 });

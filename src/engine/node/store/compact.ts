@@ -4,9 +4,11 @@
  * leaves either file, complete, and perhaps a `compacting/` to be removed. Writes go on during the
  * copy, and what they changed is copied again. They wait only for the last such pass and the rename.
  */
+
 import { chmodSync, closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
+import { allocatedBytesOf } from "../../store/lmdb/space.ts";
 import { type Environment, openEnvironmentSync } from "../../store/lmdb/store.ts";
 import { diskFreeBytes, syncFolderNow } from "../../store/os/file-system.ts";
 import { flock } from "../../store/os/libc.ts";
@@ -60,6 +62,22 @@ export type LiveWrites<Name extends string> = {
 };
 
 /**
+ * Throws STORE_FULL unless the rest of the copy fits. Uploads may take the space while it runs, and it
+ * must then give up before it takes the last bytes, without which the node stops serving.
+ */
+function requireRoomForCopy<Name extends string>(folder: string, source: Environment<Name>): void {
+  const { liveBytes, pageBytes } = source.stat();
+  const takenBytes = allocatedBytesOf(join(folder, COPY_FOLDER, "data.mdb"));
+  const freeBytes = diskFreeBytes(folder) + takenBytes;
+  const wantBytes = liveBytes + SPARE_PAGES * pageBytes;
+  if (freeBytes < wantBytes)
+    throw new EngineError(
+      "STORE_FULL",
+      `${folder}: ${freeBytes} bytes are free, a compacted copy may take ${wantBytes}`,
+    );
+}
+
+/**
  * Durably copies the environment in `folder`, and returns the number of rows, with writes held. `onChunk`
  * may throw to stop. Throws STORE_FULL or STORE_CORRUPT.
  */
@@ -71,26 +89,24 @@ export async function writeCompactedCopy<Name extends string>(
   onChunk: () => void,
 ): Promise<number> {
   removeCopy(folder);
-  const { liveBytes, pageBytes } = source.stat();
-  const [freeBytes, wantBytes] = [diskFreeBytes(folder), liveBytes + SPARE_PAGES * pageBytes];
-  if (freeBytes < wantBytes)
-    throw new EngineError(
-      "STORE_FULL",
-      `${folder}: ${freeBytes} bytes are free, a compacted copy may take ${wantBytes}`,
-    );
+  requireRoomForCopy(folder, source);
+  const beforeChunk = (): void => {
+    onChunk();
+    requireRoomForCopy(folder, source);
+  };
   const copy = openEnvironmentSync(join(folder, COPY_FOLDER), names, { create: true });
   try {
     {
       using snapshot = source.snapshot();
       for (const name of names)
         await copyRowBatches(snapshot.stores[name], (chunk) => {
-          onChunk();
+          beforeChunk();
           return copy.stores[name].commit([], 0, [chunk]);
         });
     }
     const catchUp = async (): Promise<void> => {
       for (let before = Number.POSITIVE_INFINITY; ;) {
-        const commits = await changed.copyAgain(source, copy, onChunk);
+        const commits = await changed.copyAgain(source, copy, beforeChunk);
         if (commits <= LAST_PASS_COMMITS || commits >= before) return;
         before = commits;
       }

@@ -53,10 +53,7 @@ export class FileSpace {
 
   /** The space reserved beyond the file's end, plus the disk's free space. */
   behind(end: number): number {
-    return (
-      Math.max(0, statSync(this.path).blocks * BLOCK_BYTES - end) +
-      diskFreeBytes(dirname(this.path))
-    );
+    return Math.max(0, allocatedBytesOf(this.path) - end) + diskFreeBytes(dirname(this.path));
   }
 
   /**
@@ -92,6 +89,10 @@ const wantedBytes = (bytes: number, mayHave: number): number =>
 const TIGHT_BYTES = 256 * 1_024 * 1_024;
 /** The unit of `stat`'s block count, on every file system. */
 const BLOCK_BYTES = 512;
+
+/** The disk space that a file takes with its reservation, or 0 if there is no such file. */
+export const allocatedBytesOf = (path: string): number =>
+  (statSync(path, { throwIfNoEntry: false })?.blocks ?? 0) * BLOCK_BYTES;
 
 /** The space that a data file has reserved beyond its end. */
 export function reservedBytesOf(path: string): number {
