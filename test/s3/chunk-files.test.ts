@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Future, toPromise } from "../../src/engine/host/task.ts";
 import { CHECKSUM_BYTES } from "../../src/engine/s3/chunks/blocks.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
-import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts";
+import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/draft.ts";
 import { diskReserveOf } from "../../src/engine/s3/chunks/storage/space.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
@@ -74,11 +74,11 @@ test("neighbours that come while the file is busy share one write, and every blo
   const { chunks, files } = opened;
   const write = spyOn(files, "write");
   const draft = chunks.stage(ID);
-  const order = [0, 1, 2, 3, 5, 6, 4];
+  const order = [1, 2, 3, 4, 6, 7, 5, 0];
   await Promise.all(order.map((index) => toPromise(draft.write(index, blockOf(index + 1)))));
-  await toPromise(draft.seal(7, blockOf(8)));
-  expect(write.mock.calls.map(([, , ...blocks]) => blocks.length)).toEqual([1, 3, 2, 1, 1]);
-  for (const index of [...order, 7])
+  await toPromise(draft.seal(8, blockOf(9)));
+  expect(write.mock.calls.map(([, , ...blocks]) => blocks.length)).toEqual([1, 3, 2, 1, 1, 1]);
+  for (const index of [...order, 8])
     expect(await toPromise(chunks.read(ID, index))).toEqual(blockOf(index + 1));
 });
 
@@ -125,10 +125,11 @@ test("a draft that was removed under the node is not sealed with a hole, and the
   await using opened = await openChunks(folder.path, 4);
   const { chunks } = opened;
   const drafts = Array.from({ length: 8 }, (_, at) => chunks.stage(chunkIdOf(1, at)));
-  for (const draft of drafts) await toPromise(draft.write(0, blockOf(1)));
+  for (const draft of drafts)
+    for (const index of [0, 1, 2, 3]) await toPromise(draft.write(index, blockOf(1)));
   rmSync(join(folder.path, "chunks"), { recursive: true });
   for (const draft of drafts)
-    await expect(toPromise(draft.seal(1, blockOf(2)))).rejects.toMatchObject({
+    await expect(toPromise(draft.seal(4, blockOf(2)))).rejects.toMatchObject({
       code: "UNAVAILABLE",
     });
   await toPromise(chunks.stage(ID).seal(0, blockOf(3)));

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
-import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts";
+import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/draft.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
@@ -109,7 +109,8 @@ test("a long chunk is synced as it grows", () => {
   const [id, data] = [chunkIdOf(1, 1), new Uint8Array(BLOCK_BYTES)];
   const writing = sim.clients.operate(C, "write", function* () {
     const draft = sim.cluster.nodeAt(C)!.lane.chunks.stage(id);
-    for (let index = 0; index < SYNC_EVERY_BLOCKS; index++)
+    // The last few blocks fill the buffer that has the one which is due.
+    for (let index = 0; index < SYNC_EVERY_BLOCKS + 4; index++)
       yield* draft.write(index, makeBlock(id, index, [data], data.length));
     return "written";
   });

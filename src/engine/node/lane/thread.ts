@@ -11,6 +11,7 @@ import { attempt } from "../../operations/tasks.ts";
 import { refused } from "../../wire/messages.ts";
 import type { LaneHostOptions } from "../host/host.ts";
 import { LaneDisks } from "../host/lane-disks.ts";
+import { shareWriteBuffers } from "../host/write-buffers.ts";
 import { joinClientMemory } from "../http/client-memory.ts";
 import { logRefusedCertificates, trustClients } from "../http/tls-sessions.ts";
 import { Connections } from "../link/listener.ts";
@@ -22,6 +23,7 @@ import { ThreadChannel } from "./thread-channel.ts";
 const start = workerData as LaneStart & { readonly memory: BigInt64Array };
 joinClientMemory(start.memory);
 const config = { ...start.config };
+shareWriteBuffers(start.duty === "chunks" ? config.chunkLanes : config.lanes);
 // Each worker loads only its own code. Messages wait in the port until `ThreadChannel` listens.
 const ofVolumes = start.duty === "volumes" ? await import("../volume/lane.ts") : null;
 const ofChunks = start.duty === "chunks" ? await import("../s3/lane.ts") : null;

@@ -28,7 +28,8 @@ import {
 } from "./blocks.ts";
 import type { ChunkRouter, ChunkSources, S3Settings } from "./deps.ts";
 import { ChunkDisks } from "./storage/chunk-disks.ts";
-import type { ChunkDraft, DiskChunks } from "./storage/chunks.ts";
+import type { DiskChunks } from "./storage/chunks.ts";
+import type { ChunkDraft } from "./storage/draft.ts";
 import { LayoutReader } from "./transfer/layout-reader.ts";
 import { ChunkMover } from "./transfer/mover.ts";
 import { WINDOW_BLOCKS_MAX } from "./transfer/transfer-window.ts";

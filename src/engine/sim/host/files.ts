@@ -6,7 +6,7 @@
 import { concatBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
-import { type Files, parentFolder } from "../../host/files.ts";
+import { type Files, parentFolder, type WriteBuffer } from "../../host/files.ts";
 import { Future, whenAll } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { KeptOnCrash } from "../world/process.ts";
@@ -14,6 +14,8 @@ import { type BaseFile, type BaseFiles, PAGE_BYTES } from "./base-files.ts";
 
 export const SECTOR_BYTES = 512;
 const CAPACITY_BYTES = 2 ** 40;
+const BORROWS_PER_REFUSAL = 5;
+const STALE_BYTE = 0xa5;
 
 /** A file's content. Pages are never changed in place, so versions and copies share them. */
 type Content = {
@@ -99,6 +101,7 @@ export class SimFiles implements Files {
   private durableNames = new Map<string, Inode>();
   private renamings: Renaming[] = [];
   private order = 0;
+  private borrowCount = 0;
   private base: Base | null = null;
 
   list(folder: string): readonly string[] {
@@ -157,6 +160,13 @@ export class SimFiles implements Files {
       for (const number of pagesOf(at, bytes.length)) this.open(file).uncached.add(number);
       return isWritten;
     });
+  }
+
+  /** Refuses now and then, as a busy node does. A released buffer is overwritten, so that a later use shows. */
+  borrowBuffer(length: number): WriteBuffer | null {
+    if (++this.borrowCount % BORROWS_PER_REFUSAL === 0) return null;
+    const bytes = new Uint8Array(length).fill(STALE_BYTE);
+    return { bytes, release: () => void bytes.fill(STALE_BYTE) };
   }
 
   readUncached(file: string, at: number, into: Uint8Array, offset: number, length: number): number {

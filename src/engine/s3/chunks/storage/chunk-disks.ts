@@ -10,7 +10,8 @@ import type { Task } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import { BlockPool } from "../transfer/block-pool.ts";
-import { type ChunkDeps, type ChunkDraft, chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
+import { type ChunkDeps, chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
+import type { ChunkDraft } from "./draft.ts";
 import { AMPLE_SPACE_BYTES, diskFull } from "./space.ts";
 
 const NAMES_PER_TURN = 8_192;

@@ -1,0 +1,71 @@
+/**
+ * Gathers the blocks of a new file in borrowed buffers, which are written past the page cache
+ * (docs/design/s3.md). Each buffer begins at a multiple of its length in the file, so its write is
+ * aligned although blocks are not. Bytes for which no buffer is free are passed on as they are. Hot path.
+ */
+import { invariant } from "../../../base/invariant.ts";
+import type { Files, WriteBuffer } from "../../../host/files.ts";
+
+export type AppenderOutput = {
+  /** Takes bytes of the caller's block, for a write through the cache. */
+  plain(at: number, bytes: Uint8Array): void;
+  /** Takes the filled part of a buffer, and must release it. */
+  buffered(at: number, buffer: WriteBuffer): void;
+};
+
+export class Appender {
+  /** The number of bytes appended so far. */
+  size = 0;
+  private readonly files: Files;
+  private readonly bufferBytes: number;
+  private readonly output: AppenderOutput;
+  /** The buffer that is being filled, and its offset in the file. */
+  private open: { readonly at: number; readonly buffer: WriteBuffer } | null = null;
+
+  constructor(files: Files, bufferBytes: number, output: AppenderOutput) {
+    this.files = files;
+    this.bufferBytes = bufferBytes;
+    this.output = output;
+  }
+
+  append(block: Uint8Array): void {
+    const { bufferBytes, output } = this;
+    invariant(block.length < bufferBytes, "a block is shorter than a buffer");
+    const rest = this.fill(block);
+    if (rest.length === 0) return;
+    const gapBytes = (bufferBytes - (this.size % bufferBytes)) % bufferBytes;
+    const buffer = rest.length > gapBytes ? this.files.borrowBuffer(bufferBytes) : null;
+    const plain = buffer === null ? rest : rest.subarray(0, gapBytes);
+    if (plain.length > 0) output.plain(this.size, plain);
+    this.size += plain.length;
+    if (buffer === null) return;
+    this.open = { at: this.size, buffer };
+    this.fill(rest.subarray(gapBytes));
+  }
+
+  /** Passes on the buffer that is being filled. */
+  flush(): void {
+    const { open } = this;
+    if (open === null) return;
+    this.open = null;
+    const { bytes, release } = open.buffer;
+    this.output.buffered(open.at, { bytes: bytes.subarray(0, this.size - open.at), release });
+  }
+
+  /** Drops the buffer that is being filled. */
+  discard(): void {
+    this.open?.buffer.release();
+    this.open = null;
+  }
+
+  /** Copies as much as fits into the open buffer, and returns the rest. */
+  private fill(bytes: Uint8Array): Uint8Array {
+    if (this.open === null) return bytes;
+    const { at, buffer } = this.open;
+    const part = bytes.subarray(0, at + this.bufferBytes - this.size);
+    buffer.bytes.set(part, this.size - at);
+    this.size += part.length;
+    if (this.size === at + this.bufferBytes) this.flush();
+    return bytes.subarray(part.length);
+  }
+}
