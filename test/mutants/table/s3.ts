@@ -171,6 +171,26 @@ export const s3Mutants: readonly Mutant[] = [
     edits: [["passes(SYNC_EVERY_BLOCKS)", "false"]],
   },
   {
+    name: "table.chunk-sealed-without-last-buffer",
+    test: ["s3/direct-writes", "whatever their order"],
+    edits: [["this.appender?.flush();", ";"]],
+  },
+  {
+    name: "table.chunk-buffer-released-before-its-write",
+    test: ["s3/direct-writes", "whatever their order"],
+    edits: [["hasBegun: false }).onDone(«release»);", "(release(), () => {})"]],
+  },
+  {
+    name: "table.chunk-block-appended-out-of-order",
+    test: ["s3/direct-writes", "whatever their order"],
+    edits: [["this.appender?.size === from", "this.appender !== null"]],
+  },
+  {
+    name: "table.chunk-draft-without-file",
+    test: ["s3/direct-writes", "has a file from its first block"],
+    edits: [["this.start({ from: 0, to: 0, blocks: [], isDirect: false, hasBegun: false });", ";"]],
+  },
+  {
     name: "table.chunk-found-not-synced",
     test: ["s3/power-cut", "a killed process left behind"],
     edits: [["yield* this.store.adopt(file);", ";"]],
@@ -208,7 +228,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.block-joins-a-distant-write",
     test: ["s3/chunk-files", "share one write"],
-    edits: [["newest?.run.to === from", "newest !== null"]],
+    edits: [["run?.to === from", "run !== undefined"]],
   },
   {
     name: "table.chunk-sealed-with-hole",

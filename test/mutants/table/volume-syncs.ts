@@ -36,7 +36,7 @@ export const volumeSyncMutants: readonly Mutant[] = [
   {
     name: "host.refused-direct-write-fails",
     test: ["volume/real-host", "finds misaligned"],
-    edits: [["if («isRefusal(cause)») return await", "false"]],
+    edits: [["if (!«isRefusal(cause)») throw cause;", "false"]],
   },
   bug("zeros-race-with-records", POWER_CUT, ["journal", "if («!writes.isEmpty») return;", "false"]),
   bug("zeros-over-records", POWER_CUT, [

@@ -10,8 +10,8 @@ import type { Task } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import { BlockPool } from "../transfer/block-pool.ts";
-import { type ChunkDeps, chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
-import type { ChunkDraft } from "./draft.ts";
+import { chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
+import type { ChunkDeps, ChunkDraft } from "./draft.ts";
 import { AMPLE_SPACE_BYTES, diskFull } from "./space.ts";
 
 const NAMES_PER_TURN = 8_192;
@@ -52,7 +52,7 @@ export class ChunkDisks {
   }
 
   /** Starts a temporary chunk file on the best disk. `bytes` is its final size, if known. Throws CHUNK_FULL. */
-  stage(id: ChunkId, bytes = 0): ChunkDraft {
+  stage(id: ChunkId, bytes = 0): ChunkDraft<DiskChunks> {
     const order = this.orderOf(id).filter(
       ({ disk, chunks }) => disk.takesNew && chunks.freeSpace.hasFile(),
     );

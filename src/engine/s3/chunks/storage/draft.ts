@@ -5,10 +5,10 @@
 import { EngineError } from "../../../base/errors.ts";
 import { parentFolder } from "../../../host/files.ts";
 import { Future, spawn, type Task, TaskMutex, whenAll } from "../../../host/task.ts";
+import type { S3Deps } from "../deps.ts";
 import { Appender } from "./appender.ts";
-import type { DiskChunks } from "./chunks.ts";
-import type { SealSteps } from "./seal-groups.ts";
-import { diskFull } from "./space.ts";
+import type { SealBatcher, SealSteps } from "./seal-groups.ts";
+import { type ChunkSpace, diskFull } from "./space.ts";
 
 /** A long chunk is synced as it grows, so that its last fsync stays short. */
 export const SYNC_EVERY_BLOCKS = 128;
@@ -16,6 +16,21 @@ export const SYNC_EVERY_BLOCKS = 128;
 const BUFFER_BLOCKS = 4;
 /** The disk is given a chunk's blocks while the rest arrives, and not all at its end. */
 const WRITEBACK_EVERY_BLOCKS = 8;
+
+export type ChunkDeps = Pick<S3Deps, "files" | "halt" | "monotonicMs" | "timer"> & {
+  readonly settings: Pick<S3Deps["settings"], "blockBytes">;
+  /** Whether this is a separate data disk, which can fail while the node keeps running. */
+  readonly isApart?: boolean;
+};
+
+/** What a draft needs of its disk. */
+type DraftDisk = {
+  readonly deps: ChunkDeps;
+  readonly groups: SealBatcher;
+  readonly freeSpace: ChunkSpace;
+  readonly isLost: boolean;
+  unlessLost<T>(work: Task<T>): Task<T>;
+};
 
 /** A draft's file, its name once it is sealed, and the bytes of a whole block in it. */
 type DraftPlace = {
@@ -35,8 +50,8 @@ type BlockRun = {
 };
 
 /** A chunk that is being written. Nobody can read it before it is sealed. */
-export class ChunkDraft implements SealSteps {
-  readonly chunks: DiskChunks;
+export class ChunkDraft<Disk extends DraftDisk = DraftDisk> implements SealSteps {
+  readonly chunks: Disk;
   /** Whether a repair or a move writes this draft, and not a client. */
   isCopy = false;
   private readonly path: string;
@@ -52,7 +67,7 @@ export class ChunkDraft implements SealSteps {
   /** A failed sync may have lost any earlier block, so a draft never recovers from a failure. */
   private failure: unknown = null;
 
-  constructor(chunks: DiskChunks, { path, sealedPath, strideBytes }: DraftPlace) {
+  constructor(chunks: Disk, { path, sealedPath, strideBytes }: DraftPlace) {
     this.chunks = chunks;
     this.path = path;
     this.sealedPath = sealedPath;
