@@ -62,8 +62,8 @@ test.skipIf(process.platform !== "linux")(
 
 test("an uncached write that the disk finds misaligned goes through the cache", async () => {
   using plain = filesThatGet("ENOTSUP");
-  expect(await toPromise(plain.files.writeUncached("v/f", 3, new Uint8Array(5)))).toBe(true);
-  expect(plain.files.size("v/f")).toBe(8);
+  expect(await toPromise(plain.files.writeUncached("v/f", 3, new Uint8Array(8_197)))).toBe(true);
+  expect(plain.files.size("v/f")).toBe(8_200);
 });
 
 test("a file system without fallocate gets zeros, and says once that it frees nothing", async () => {

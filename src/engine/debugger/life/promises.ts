@@ -59,12 +59,13 @@ function requireCopies(life: Life): void {
   // The only disk of a node may have failed, and then waits for the operator.
   const hasNoRoom = (id: NodeId): boolean =>
     life.health.nodes.some((node) => node.id === id && isGaugeSet(node, METRICS.chunkStoreFull));
-  const takesCopies = (id: NodeId): boolean =>
-    cluster.isGateOpen(id) && !cluster.nodeAt(id)?.leaving().includes(id) && !hasNoRoom(id);
-  const working = (): NodeId[] => life.running.filter(takesCopies);
+  const holdsCopies = (id: NodeId): boolean =>
+    cluster.isGateOpen(id) && !cluster.nodeAt(id)?.leaving().includes(id);
+  const holding = (): NodeId[] => life.running.filter(holdsCopies);
+  const working = (): NodeId[] => holding().filter((id) => !hasNoRoom(id));
   const isSettled = (): boolean => life.health.overview.leader !== null && !life.hasHiddenDamage;
   insist(life, "Life-heals the accidents have ended", () =>
-    isSettled() ? checkHealed(life.sim.s3, working()) : null,
+    isSettled() ? checkHealed(life.sim.s3, working(), holding()) : null,
   );
 }
 

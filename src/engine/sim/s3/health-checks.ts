@@ -64,11 +64,16 @@ export function checkMargin(sim: S3Sim): string | null {
   return isExact ? null : `S-margin every chunk survives more than the margin ${margin}`;
 }
 
-export function checkHealed(sim: S3Sim, working: readonly NodeId[]): string | null {
+/** `working` are the nodes that take copies. `holding` adds those that take none, but serve what they have. */
+export function checkHealed(
+  sim: S3Sim,
+  working: readonly NodeId[],
+  holding: readonly NodeId[] = working,
+): string | null {
   for (const chunk of sim.checkers.chunks) {
-    const survived = lossesSurvived(intactOn(sim, chunk, working));
+    const survived = lossesSurvived(intactOn(sim, chunk, holding));
     if (survived < Math.min(promisedLosses(chunk), working.length - 1))
-      return `S-healed ${chunkName(chunk.id)} survives ${survived} lost disks of [${working}]`;
+      return `S-healed ${chunkName(chunk.id)} survives ${survived} lost disks of [${holding}]`;
   }
   return null;
 }
