@@ -45,8 +45,8 @@ export class Life {
   readonly cleanups = new Set<string>();
   /** Whether a disk has damage that no scrub has looked for, so that health cannot know of it. */
   hasHiddenDamage = false;
-  /** Whether roles were changed so lately that health may still show the old ones. */
-  areRolesNew = false;
+  /** Whether roles or a list of disks were changed so lately that the nodes may not have read that yet. */
+  isChangeUnseen = false;
   private readonly runner: VerbRunner;
   private lastNumber = 0;
 

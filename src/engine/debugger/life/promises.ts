@@ -99,8 +99,8 @@ export function settledHealth(life: Life): Assessment | null {
   const pause = life.pick("sleep 1ms", "sleep 100ms", NOTICE);
   // Health does not know of a change that a command has yet to ask for.
   if (life.isRunning("node remove") || life.isRunning("node role")) return null;
-  settle(life, life.areRolesNew ? NOTICE : pause);
-  life.areRolesNew = false;
+  settle(life, life.isChangeUnseen ? NOTICE : pause);
+  life.isChangeUnseen = false;
   if (life.hasHiddenDamage) {
     life.hasHiddenDamage = life.type("scrub").code !== null;
     life.type(NOTICE);

@@ -80,7 +80,10 @@ function changeDisks(life: Life): void {
   if (!isListed) life.type(`${disk} list`);
   else if (life.pick(true, false) && isMarked)
     lasting(life, `${disk} ${life.pick("unmount", "fail")}`, `${disk} mount`);
-  else life.type(life.pick(`${disk} unlist`, `data-disk ${id} / unlist`));
+  else {
+    life.type(life.pick(`${disk} unlist`, `data-disk ${id} / unlist`));
+    life.isChangeUnseen = true;
+  }
 }
 
 function changeMirrors(life: Life): void {
@@ -99,7 +102,7 @@ function changeMirrors(life: Life): void {
 function changeRole(life: Life): void {
   const edit = `${life.pick("add", "remove")} ${life.pick("secondary", "storage", "frontend")}`;
   command(life, `node role ${life.anyMember()} ${edit}`);
-  life.areRolesNew = true;
+  life.isChangeUnseen = true;
 }
 
 /** Only one clock may be wrong, so it is always that of the first founder. */
