@@ -111,7 +111,7 @@ export function assessQuorums(
       ofLog(LOG_PRIMARY, unsigned, "secondary"),
       primary === null ? [] : [primary],
       Number(primary !== null),
-      (node) => !hasNoInodes(node),
+      (node) => !hasNoInodes(node) && !isLogClosed(node),
     ),
     judge(
       ofLog(LOG_SECONDARIES, unsigned, "secondary"),
@@ -127,7 +127,8 @@ export function assessQuorums(
       ofLog(LOG_STORAGE, "no entry gets a receipt", "storage"),
       withRole("storage"),
       log?.storagequorum ?? 0,
-      (node) => !isGaugeSet(node, METRICS.diskLow) && !closed.includes(node.id),
+      (node) =>
+        !isGaugeSet(node, METRICS.diskLow) && !closed.includes(node.id) && !isLogClosed(node),
     ),
     hasS3 && reads.margin < writes.margin && s3?.buckets !== 0 ? reads : writes,
     ...volumes.map(({ name, state, writeQuorum, mirrors }) =>
@@ -150,6 +151,10 @@ export function assessQuorums(
     ),
   ].filter(({ needed }) => needed > 0);
 }
+
+/** Whether a node's log waits for a rebuild. It then neither takes entries nor signs. */
+const isLogClosed = (node: ObservedNode): boolean =>
+  node.status?.log === null && isGaugeSet(node, METRICS.damaged, "log");
 
 const usableOf = (nodes: readonly ObservedNode[]): ObservedNode[] =>
   nodes.filter(

@@ -50,7 +50,7 @@ function viewOf(node: RunningNode): NodeView {
     roles: rolesOf(self, config),
     members: membersOf(node),
     health: node.health(),
-    log: services.log.statusOf(self),
+    log: node.isLogClosed() ? null : services.log.statusOf(self),
     replica: node.replica,
     isSpaceLow: isFull,
     space: { isFull, freeBytes: isFull ? 0 : freeBytes, totalBytes, freeInodes: 0, totalInodes: 0 },

@@ -66,6 +66,7 @@ export class RunningLog {
     this.chores = chores;
     this.probe = new MemberProbe((hooks) => probeLinksOf(node, hooks));
     this.scrubber = new LogScrubber(this.scrubberDeps());
+    node.isLogClosed = () => this.scrubber.isClosed;
     this.terms = new TermWatch(this.termDeps(admin));
     this.scrubs = new ScrubRoute(node.run);
     this.zones = new RemoteZoneWatch({

@@ -69,6 +69,8 @@ export class RunningNode extends SimMachine implements NodeParts {
   readonly disks: RunningDisks;
   /** The damage that the log's scrubber has found and not yet repaired. */
   logDamage: Damage | null = null;
+  /** Whether the log waits for a rebuild. A real node then reports no status of it. */
+  isLogClosed = (): boolean => false;
   readonly reservations: Reservations;
   readonly stopNotice: StopNotice;
   readonly readiness: Readiness;
