@@ -88,7 +88,7 @@ test.skipIf(!canMount)("a compaction gives up before it takes the last of the di
   const dir = mkdtempSync(join(tmpdir(), "cairn-compact-"));
   using _dir = { [Symbol.dispose]: () => rmSync(dir, { recursive: true }) };
   const script = 'mount -t tmpfs -o size=128m none "$2" && exec "$0" "$@"';
-  const program = join(import.meta.dir, "compact-beside-upload.ts");
+  const program = join(import.meta.dir, "child-compaction.ts");
   const ran = await Bun.$`${UNSHARE} sh -c ${script} ${process.execPath} ${program} ${dir}`.json();
   expect(ran.code).toBe("STORE_FULL");
   expect(ran.leastFreeMib).toBeGreaterThan(8);

@@ -79,7 +79,6 @@ export class ChunkDraft<Disk extends DraftDisk = DraftDisk> implements SealSteps
    * be before it is written. A full disk rejects this call or a later one with CHUNK_FULL.
    */
   write(index: number, block: Uint8Array): Future<void> {
-    if (index === 0) this.chunks.groups.expect(this);
     if (index === 0 && this.newest === null) this.beginAppending();
     this.add(index, block);
     // Waiting for the newest write paces the sender by the disk.
@@ -142,6 +141,7 @@ export class ChunkDraft<Disk extends DraftDisk = DraftDisk> implements SealSteps
   }
 
   private add(index: number, block: Uint8Array): void {
+    if (index === 0) this.chunks.groups.expect(this);
     const from = index * this.strideBytes;
     if (this.appender?.size === from) this.appender.append(block);
     else this.writeCached(from, block);
