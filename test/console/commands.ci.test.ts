@@ -159,7 +159,11 @@ browserTest("the script of a provider's temporary key works until the sign-out",
   const script = await copy("aws ");
   expect(await output(`rm -r .mc\n${script}\nmc ls cairn`)).toMatch(/ docs\n.* docs\/\n/s);
   await press(page, "Sign out");
-  await page.waitForFunction("localStorage.length === 0");
+  // The page's policy forbids the `eval` with which `waitForFunction` would poll.
+  await eventually(
+    () => page.evaluate("localStorage.length"),
+    (count) => count === 0,
+  );
   expect(await output(`sh -e <<'END' || true\n${script}\nEND`)).toContain("InvalidAccessKeyId");
 });
 

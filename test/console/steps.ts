@@ -45,7 +45,7 @@ export function homePolicy(variable: string): string {
 /** Whoever has just signed in with `homePolicy` is in their empty folder, works there, and meets no refusal. */
 export async function workInOwnFolder(page: Page, folder: string): Promise<void> {
   const expectNoRefusal = async (): Promise<void> => {
-    await page.waitForFunction('document.querySelector(".loading") === null');
+    await page.locator(".loading").first().waitFor({ state: "detached" });
     expect(await page.getByRole("alert").allTextContents()).toEqual([]);
   };
   const upload = (text: string): Promise<void> =>
