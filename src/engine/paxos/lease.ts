@@ -12,7 +12,7 @@ import { decayedPeakMs, recordResponse, transferMs } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
-import { isNonVoter, majorityOf, nonVotersOf } from "./cluster/cluster-map.ts";
+import { findVoter, isNonVoter, majorityOf, nonVotersOf } from "./cluster/cluster-map.ts";
 import {
   countLeaseAck,
   forgetOldLeases,
@@ -23,6 +23,7 @@ import {
   whyNoLease,
 } from "./core/leases.ts";
 import { requeueReads } from "./core/reads.ts";
+import { canVote } from "./core/voters.ts";
 import { isBelowPromise, observeBallot, raiseEpoch } from "./core/votes.ts";
 import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
 import { becomeLooking, ELECT_TIMER, RENEW_TIMER, rankSelfLast } from "./eligibility.ts";
@@ -198,8 +199,11 @@ export function onLease(
   from: NodeId,
   body: RequestOf<"paxos.lease">,
 ) {
-  if (admitsLease(ctx, id, from, body) !== true) return;
   const { state } = ctx;
+  // A new disk has only the voters of its config, and this leader may have joined after those.
+  if (state.phase !== "syncing" && !canVote(state) && findVoter(state.map, from) === null)
+    catchUpFrom(ctx, from, body.first, body.reached);
+  if (admitsLease(ctx, id, from, body) !== true) return;
   const { ballot } = body;
   follow(ctx, from, body);
   // Report `applied`, which trimming relies on: versions that are only in memory die with this
