@@ -563,4 +563,6 @@ export function enterRequester({ requester }: SyncState, next: RequesterPhase): 
     `requester: ${next} may follow ${requester.phase}`,
   );
   requester.phase = next;
+  // No further write of the sync will show that there is space again. Paxos judges by its own.
+  if (next === "joined") requester.isFull = false;
 }
