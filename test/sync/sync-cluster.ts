@@ -241,8 +241,8 @@ export class SyncCluster implements SyncClusterView {
   monotonicMs(): number {
     return this.world.nowMs;
   }
-  isPaused(id: NodeId): boolean {
-    return this.world.node(id).paused;
+  sincePauseMs(id: NodeId): number {
+    return this.world.sincePauseMs(id);
   }
   mayGrant(id: NodeId): boolean {
     const { leader, isSettled, hasLeases } = this.facts(id);

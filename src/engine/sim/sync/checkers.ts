@@ -24,7 +24,8 @@ export type SyncClusterView = {
   /** The state of a node's daemon, or null where it is down. */
   syncOf(id: NodeId): SyncState | null;
   monotonicMs(id: NodeId): number;
-  isPaused(id: NodeId): boolean;
+  /** The time since the node was last paused. Its timers are late then, so its trim holds may outlive their leases. */
+  sincePauseMs(id: NodeId): number;
   /** Whether the node may grant a hold against trimming: it is a settled leader with a majority's leases. */
   mayGrant(id: NodeId): boolean;
   /** The total time for which the node was suspended. */
@@ -55,8 +56,6 @@ export class SyncCheckers {
   damaged = false;
   private readonly cluster: SyncClusterView;
   private readonly seen = new Map<NodeId, OnDisk>();
-  /** When each node was last seen paused. Its timers are then late, so its trim holds may outlive their leases. */
-  private readonly pausedMs = new Map<NodeId, number>();
   /** When each hold against trimming was last granted or renewed. */
   private readonly renewed = new Map<TrimHold, number>();
   /** Cache of subtrees with equal rows. A version shares most of them with the previous one. */
@@ -171,7 +170,6 @@ export class SyncCheckers {
   /** Checks what a node's in-memory state promises to others against the disks. */
   private checkPromises(id: NodeId, state: SyncState, first: number): string | null {
     const monotonicMs = this.cluster.monotonicMs(id);
-    if (this.cluster.isPaused(id)) this.pausedMs.set(id, monotonicMs);
     const { flag } = state.requester;
     if (flag !== null && !mustAbstain(state)) return "I8 flagged, and it would vote";
     if (flag !== null && state.transfers.size > 0) return "I8 flagged, and it provides";
@@ -209,7 +207,7 @@ export class SyncCheckers {
     for (const hold of state.holds.values())
       if (
         monotonicMs - hold.renewedMs > (hold.leaseMs + sleptMs) * 1.05 &&
-        monotonicMs - (this.pausedMs.get(id) ?? -1_000) > 100
+        this.cluster.sincePauseMs(id) > 100
       )
         return `I7 hold ${hold.name} was renewed ${monotonicMs - hold.renewedMs} ms ago`;
     if (

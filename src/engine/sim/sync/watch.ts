@@ -32,8 +32,8 @@ class Watched implements SyncClusterView {
   monotonicMs(id: NodeId): number {
     return this.cluster.monotonicMs(id);
   }
-  isPaused(id: NodeId): boolean {
-    return this.cluster.world.node(id).paused;
+  sincePauseMs(id: NodeId): number {
+    return this.cluster.world.sincePauseMs(id);
   }
   sleptMs(id: NodeId): number {
     return this.cluster.world.node(id).sleptMs;

@@ -35,6 +35,7 @@ export class NodeTable<In, Ans, Send, Reply> {
       cpuPercent: 100,
       stuckProcess: null,
       paused: false,
+      resumedAtMs: Number.NEGATIVE_INFINITY,
       suspendedAtMs: null,
       sleptMs: 0,
       hasDirectory: true,

@@ -163,6 +163,8 @@ export type SimNode<In, Ans, Send, Reply> = {
   cpuPercent: number;
   /** Whether the node is frozen, as by SIGSTOP. Its events wait until it resumes. */
   paused: boolean;
+  /** When the node's last pause ended. */
+  resumedAtMs: number;
   /** Since when the paused node is suspended, or null. Its timers stand still meanwhile. */
   suspendedAtMs: number | null;
   /** The total time of the node's earlier suspends. */

@@ -165,6 +165,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const holder = node.running.get(name);
     if (holder !== undefined)
       throw new EngineError("MERGE_STEP_BUSY", `${name} on ${id} is running as process ${holder}`);
+    this.countSleep(id); // the new process has slept through none of it
     const counts = { lastRequestId: 0, stepCount: 0, end: null };
     const collections = {
       timers: new Map(),
@@ -272,7 +273,13 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.countSleep(id);
     node.suspendedAtMs = null;
     node.paused = false;
+    node.resumedAtMs = this.nowMs;
     this.unparkAll();
+  }
+
+  sincePauseMs(id: NodeId): number {
+    const { paused, resumedAtMs } = this.node(id);
+    return paused ? 0 : this.nowMs - resumedAtMs;
   }
 
   /** An overdue timer is parked again as due now, so the sleep that it has had so far is counted first. */
