@@ -163,3 +163,28 @@ test("a page that names no revision counts its keys again after a write", async 
   const found = findRange(range, source, new WorkBudget(1e9, 1e9), { known });
   expect(runToCompletion(found).count).toBe(126);
 });
+
+test.each([2, 3])("a whole list at an old revision has its values, in format %d", (format) => {
+  const [bench, random] = [new Bench().upgraded(format), prng(format)];
+  const scatter = (): void => {
+    for (let from = 0; from < 30; from++) {
+      const keys = Array.from({ length: 100 }, (_, at) => `k${30 * at + from}`);
+      const touched = keys.filter(() => nextBelow(random, 4) > 0);
+      const anyValue = (): string => `${bench.version}`.repeat(nextBelow(random, 5));
+      const change = (key: string) =>
+        nextBelow(random, 9) > 0 ? put(key, anyValue()) : remove(key);
+      bench.run(txn(...touched.map(change)));
+    }
+  };
+  scatter();
+  const [{ revision }, expected] = [bench.source.state, listed(bench)];
+  scatter();
+  expect(listed(bench, revision)).toEqual(expected);
+  const range = { ...unlimitedRange(EVERY_KEY), revision };
+  const found = runToCompletion(findRange(range, bench.source, new WorkBudget(1e9, 1e9)));
+  // The length of the answer is sent before any value is read.
+  expect(found.heads.map(({ valueBytes }) => valueBytes)).toEqual(
+    withValues(bench.source, found).entries.map(({ value }) => value.length),
+  );
+  expect(found.heads.filter(({ value }) => value === null).length).toBeGreaterThan(1_000);
+});

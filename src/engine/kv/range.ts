@@ -7,7 +7,7 @@ import { userKeyOf } from "../paxos/services/kv.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvRange, type RangeResult } from "./commands.ts";
 import { changesForPage, changesToUndo, type KeptChanges, missingHistoryError } from "./past.ts";
-import { type KvKeyChange, NO_BYTES, valueKey } from "./schema.ts";
+import { type KeyMeta, type KvKeyChange, NO_BYTES, valueKey } from "./schema.ts";
 import { type KeySpan, toHexSpan } from "./spans.ts";
 import {
   decodeKeyState,
@@ -132,15 +132,20 @@ export function* findRange(
       ? changesToUndo(request, source, at, applied)
       : changesForPage(request, source, at, kept);
   const undone = at === revision ? [] : yield* metered<readonly KvKeyChange[]>(search, meter);
+  const needsValue = !request.keysOnly || request.target === "value";
+  const isWhole = request.limit === 0 && !request.countOnly && undone.length > PART_COUNT;
+  const sizes = needsValue && isWhole ? yield* oldValueSizes(source, at, undone, meter) : null;
   let undoneCount = 0;
   const addUndone = (): void => {
     const { key, before } = undone[undoneCount++] as KvKeyChange;
     if (before === null) return;
     meter.spend(1, 0);
     if (found.isFull) return void found.count++;
-    const needsValue = !request.keysOnly || request.target === "value";
-    const value = needsValue ? view.get(valueKey(state, before.modRevision, key))?.value : NO_BYTES;
-    if (value === undefined) throw missingHistoryError(at);
+    if (sizes !== null) {
+      add({ ...before, key, value: null, valueBytes: sizes[undoneCount - 1] ?? 0 });
+      return;
+    }
+    const value = needsValue ? oldValue(source, at, key, before) : NO_BYTES;
     meter.spend(0, value.length);
     add({ ...before, key, value, valueBytes: value.length });
   };
@@ -168,6 +173,35 @@ export function* findRange(
   }
   found.count = knownCount ?? found.count;
   return found.result(revision);
+}
+
+function oldValue({ view, state }: KvView, at: number, key: Uint8Array, meta: KeyMeta): Uint8Array {
+  const row = view.get(valueKey(state, meta.modRevision, key));
+  if (row === null) throw missingHistoryError(at);
+  return row.value;
+}
+
+/**
+ * Finds the size of the value that each change replaced. It reads them in revision order, which is how
+ * they are stored, so that reads share disk pages.
+ */
+function* oldValueSizes(
+  source: KvView,
+  at: number,
+  changes: readonly KvKeyChange[],
+  meter: WorkBudget,
+): PausableRead<Uint32Array> {
+  const sizes = new Uint32Array(changes.length);
+  const places = Map.groupBy(changes.keys(), (place) => changes[place]?.before?.modRevision ?? 0);
+  for (const revision of Float64Array.from(places.keys()).sort())
+    for (const place of places.get(revision) ?? []) {
+      if (meter.isSpent) yield;
+      const { key, before } = changes[place] as KvKeyChange;
+      const bytes = before === null ? 0 : oldValue(source, at, key, before).length;
+      sizes[place] = bytes;
+      meter.spend(1, bytes);
+    }
+  return sizes;
 }
 
 /** Runs `work` under a budget. `work` yields the number of rows that it has read. */
