@@ -132,12 +132,15 @@ function useSnapshot(life: Life): void {
     );
 }
 
+const ENTRY_NOTE = "entry ";
+export const isEntryNote = (name: string): boolean => name.startsWith(ENTRY_NOTE);
+
 /** An entry without a receipt may or may not reach the log, so it gets no note. */
 function addEntry(life: Life): boolean {
   const text = `e${life.fresh()}`;
   const storage = life.pick(...life.sim.log.scenario.shape.storages);
   const hasReceipt = life.type(`add ${storage} text=${text}`).code === null;
-  if (hasReceipt) life.note(`entry ${text}`, () => "log tail text from=0", text, true);
+  if (hasReceipt) life.note(ENTRY_NOTE + text, () => "log tail text from=0", text, true);
   return hasReceipt;
 }
 

@@ -3,9 +3,9 @@
  * data unless health has just said that the loss is survived.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { anyVolume } from "./clients.ts";
+import { anyVolume, isEntryNote } from "./clients.ts";
 import type { Life } from "./life.ts";
-import { endAccidents, isSurvived, settledHealth, suffer } from "./promises.ts";
+import { endAccidents, isSurvived, readBack, settledHealth, suffer } from "./promises.ts";
 
 const MEMBERS_MAX = 7;
 export const ZONES = ["x", "y", "z"];
@@ -27,6 +27,10 @@ export function limitSpace(life: Life, id: NodeId, room: string): void {
   life.cleanups.add(`space ${id} free`);
 }
 
+/** Until it is signed, an entry has only the two copies that its receipt promises. */
+const hasUnsignedEntry = (life: Life): boolean =>
+  [...life.notes].some(([name, note]) => isEntryNote(name) && readBack(life, name, note) !== null);
+
 /** Loses the whole machines that health can spare, or one data disk, or a bit of a file. */
 function loss(life: Life, kind: "node" | "nodes" | "zone" | "disk" | "bit"): void {
   const health = settledHealth(life);
@@ -37,7 +41,7 @@ function loss(life: Life, kind: "node" | "nodes" | "zone" | "disk" | "bit"): voi
   const lose = (ids: readonly string[]): string[] => ids.map((each) => `lose-disk ${each}`);
   const [dir] = dataDirsOf(life, id);
   if (kind === "zone" && zone !== undefined) suffer(life, lose(zone.nodes));
-  else if (!isSurvived(health, lost)) return;
+  else if (!isSurvived(health, lost) || (lost.length > 1 && hasUnsignedEntry(life))) return;
   else if (kind === "disk" && dir !== undefined)
     suffer(life, [`data-disk ${id} ${dir} replace`, "sleep 2s"]);
   else if (kind === "bit") {

@@ -155,6 +155,8 @@ export class SimMembership {
   /** Runs `node remove`, stops the node and deletes its directory. */
   *remove(deps: CommandDeps, request: RemovalRequest & { readonly id: NodeId }): Task {
     const { paxos, log } = this.services;
+    // A node that waits on an empty directory would join again as a new member.
+    if (this.applicants.has(request.id)) paxos.world.crashNode(request.id);
     const answers = yield* statusesOf(deps, deps.cluster.nodes, deps.timeoutMs);
     const removed = yield* this.auto.during(removeMember(deps, answers, request));
     if (removed === null || !paxos.nodeIds.includes(request.id)) return;
