@@ -19,8 +19,8 @@ export class SettingsCluster extends Cluster {
   private own: UpBench | null = null;
 
   /** It starts none of them. */
-  async reserve(names: readonly string[]): Promise<this> {
-    this.own = await UpBench.open();
+  async reserve(names: readonly string[], program?: readonly string[]): Promise<this> {
+    this.own = await UpBench.open(program);
     this.names = [...names];
     [this.firstPort = 0] = await findFreePorts(PORT_COUNT * names.length);
     writeFileSync(this.secretFile, `${SECRET}\n`, { mode: 0o600 });

@@ -50,6 +50,6 @@ test("a bar reaches from 1 to the ratio, and its line across the rounds", () => 
 test.each(["README.md", "docs/performance.md"])("a run replaces the figures of %s", (path) => {
   const page = readFileSync(join(import.meta.dir, "../..", path), "utf8");
   const next = withFigures(page, "the next figures");
-  expect(next).not.toContain("| S3, PUT of 64 MiB");
+  expect(next).not.toContain("| S3, GET of 4 KiB");
   expect(withFigures(next, "others")).toBe(next.replace("the next figures", "others"));
 });

@@ -22,13 +22,14 @@ export type Report = {
 
 const BEGIN = "<!-- figures -->";
 const END = "<!-- end of figures -->";
-/** The README's loads: one of each service, and of S3 a fast and a slow one. */
+/** The README's loads: one of each service, and of S3 a small one and large ones. */
 const HEADLINES = [
   "Log entries, from submitted to published",
   "etcd API, puts from 64 clients",
   "Volume, 4 KiB writes, each flushed",
   "S3, GET of 4 KiB",
-  "S3, PUT of 64 MiB",
+  "S3, PUT of 16 MiB",
+  "S3 with 2+1, PUT of 16 MiB",
 ];
 
 /** A ratio above 1 means that Cairn is faster, also for times. */

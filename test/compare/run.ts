@@ -5,7 +5,7 @@
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { runBesideEtcd } from "../kv/etcd/speed-run.ts";
-import { runS3Speed } from "../s3/speed-run.ts";
+import { runS3Speed, THIS_BUILD_CODED } from "../s3/speed-run.ts";
 import { THIS_BUILD } from "../s3/speed-servers.ts";
 import { runVolumeSpeed } from "../volume/speed-run.ts";
 import { tool } from "../volume/volume-cluster.ts";
@@ -36,20 +36,29 @@ const VOLUME: Work[] = [
   ["Volume, sequential flushed writes", "MiB/s of overwrites, flushed every 32 MiB", " MiB/s"],
 ];
 /** A load of the S3 benchmark, such as `GET 1 MiB`, as a row. */
-const s3Work = (load: string): Work => {
-  const title = `S3, ${load.replace(" ", " of ")}`;
+const s3Work = (label: string, load: string): Work => {
+  const title = `${label}, ${load.replace(" ", " of ")}`;
   return load.endsWith("KiB")
     ? [title, `${load}, warm, a second`, "/s"]
     : [title, `${load}, warm, MiB/s`, " MiB/s"];
 };
-/** The loads that each other product is compared in. */
-type S3Loads = Readonly<Record<string, readonly string[]>>;
+/** Loads in which one of our subjects is compared with another product. The label begins each row. */
+type S3Match = { ours: string; theirs: string; label: string; loads: readonly string[] };
 const SHORT_LOADS = ["GET 4 KiB", "PUT 4 KiB", "GET 1 MiB", "PUT 1 MiB"];
-const S3: S3Loads = {
-  minio: [...SHORT_LOADS, "GET 64 MiB", "PUT 64 MiB"],
-  garage: ["PUT 4 KiB", "GET 1 MiB", "PUT 1 MiB", "GET 16 MiB", "PUT 16 MiB"],
-};
-const S3_ALONE: S3Loads = { minio: SHORT_LOADS };
+const LARGE_LOADS = ["GET 1 MiB", "PUT 1 MiB", "GET 16 MiB", "PUT 16 MiB"];
+const S3: S3Match[] = [
+  {
+    ours: THIS_BUILD,
+    theirs: "minio",
+    label: "S3",
+    loads: [...new Set([...SHORT_LOADS, ...LARGE_LOADS])],
+  },
+  { ours: THIS_BUILD_CODED, theirs: "minio", label: "S3 with 2+1", loads: LARGE_LOADS },
+  { ours: THIS_BUILD, theirs: "garage", label: "S3", loads: ["PUT 4 KiB", ...LARGE_LOADS] },
+];
+const S3_ALONE: S3Match[] = [
+  { ours: THIS_BUILD, theirs: "minio", label: "One node: S3", loads: SHORT_LOADS },
+];
 const alone = ([title, ...rest]: Work): Work => [`One node: ${title}`, ...rest];
 const ETCD_ALONE = ETCD.map(alone);
 
@@ -127,25 +136,34 @@ async function compareVolume(rounds: number, product: string): Promise<Compariso
   return compared(VOLUME, product, found);
 }
 
-/** `products` has the name and version of each subject. Cairn's one turn in a round serves for all of them. */
+/** `products` has the name and version of each subject. A subject's one turn in a round serves for all its matches. */
 async function compareS3(
   rounds: number,
   products: Readonly<Record<string, string>>,
   nodeCount: number,
 ): Promise<Comparison[]> {
-  const loads = nodeCount === 1 ? S3_ALONE : S3;
+  const matches = nodeCount === 1 ? S3_ALONE : S3;
   const isWanted = (subject: string, load: string): boolean =>
-    (loads[subject] ?? Object.values(loads).flat()).includes(load);
+    matches.some(
+      ({ ours, theirs, loads }) => [ours, theirs].includes(subject) && loads.includes(load),
+    );
+  const others = new Set(matches.flatMap(({ ours, theirs }) => [ours, theirs]));
+  others.delete(THIS_BUILD);
   const plan = { scope: "rates", nodeCount, loadMs: S3_LOAD_MS, isWanted } as const;
-  const { ours, theirs } = await collect(
-    ({ subject }) => subject === THIS_BUILD,
-    (take) => runS3Speed(rounds, Object.keys(loads), take, plan),
+  const found = await collect(
+    ({ subject }) => String(subject).startsWith(THIS_BUILD),
+    (take) => runS3Speed(rounds, [...others], take, plan),
   );
-  return Object.entries(loads).flatMap(([other, names]) => {
-    const works = names.map(s3Work).map((work) => (nodeCount === 1 ? alone(work) : work));
-    const rows = theirs.filter(({ subject }) => subject === other);
-    return compared(works, products[other]!, { ours, theirs: rows });
-  });
+  return matches.flatMap(({ ours, theirs, label, loads }) =>
+    compared(
+      loads.map((load) => s3Work(label, load)),
+      products[theirs]!,
+      {
+        ours: found.ours.filter(({ subject }) => subject === ours),
+        theirs: found.theirs.filter(({ subject }) => subject === theirs),
+      },
+    ),
+  );
 }
 
 export async function runCompare(rounds: number, peers: Peers): Promise<Report> {

@@ -5,10 +5,13 @@
  */
 import { readFileSync, statSync } from "node:fs";
 import { latencyPercentiles, median } from "../../src/cmd/bench/statistics.ts";
-import type { DefaultCluster } from "../compare/default-cluster.ts";
+import type { Cluster } from "../cluster/cluster.ts";
+import { must } from "../cluster/members.ts";
 import { tool } from "../volume/volume-cluster.ts";
 import { bodyOf, SpeedBucket, startServer, THIS_BUILD } from "./speed-servers.ts";
 
+/** This build with a bucket of the class `reduced`, which three nodes code as 2+1. */
+export const THIS_BUILD_CODED = "this build with 2+1";
 const MIB = 2 ** 20;
 const VOLUME_SIZE = "512M";
 const KV_PAUSE_MS = 5;
@@ -22,7 +25,7 @@ const LOADS = [
 ];
 
 type Plan = {
-  /** With `rates`, the store's latency is not measured, and large PUTs warm up only once. */
+  /** With `rates`, the servers have TLS, the store's latency is not measured, and large PUTs warm up only once. */
   readonly scope: "all" | "rates";
   readonly nodeCount: number;
   readonly loadMs: number;
@@ -34,7 +37,7 @@ type Figures = Record<string, number>;
 const FULL_PLAN: Plan = { scope: "all", nodeCount: 3, loadMs: 3_000, isWanted: () => true };
 
 /** Creates a volume, and returns its URI and the admin port. */
-async function otherServicesOf(cluster: DefaultCluster) {
+async function otherServicesOf(cluster: Cluster) {
   const created = await cluster.run("volume", "create", "speed", "--size", VOLUME_SIZE);
   if (created.status !== 0) throw new Error(created.stderr);
   return { admin: cluster.admin(0), volume: `nbd://${cluster.listen("a").nbd}/speed` };
@@ -84,10 +87,13 @@ async function writeVolume(uri: string, loadMs: number): Promise<number> {
 
 async function measure(subject: string, plan: Plan): Promise<Figures> {
   const { scope, loadMs } = plan;
-  await using server = await startServer(subject, plan.nodeCount);
+  const product = subject === THIS_BUILD_CODED ? THIS_BUILD : subject;
+  await using server = await startServer(product, plan.nodeCount, scope === "rates");
   const { folder, pids, cluster } = server;
   const others = cluster !== null && scope === "all" ? await otherServicesOf(cluster) : null;
   const bucket = await SpeedBucket.create(server);
+  if (subject === THIS_BUILD_CODED)
+    await must(cluster!, "s3", "bucket", "class", "speed", "reduced");
   const repeat = repeatFor.bind(null, loadMs);
   const kvP99Ms = async (): Promise<number> => {
     const put = () => bodyOf(`${others?.admin}/kv/speed`, { method: "PUT", body: "x" });
@@ -138,7 +144,7 @@ async function measure(subject: string, plan: Plan): Promise<Figures> {
   return Object.fromEntries(rounded);
 }
 
-/** This build, then each of `others`: `minio`, `garage`, or the path of another binary. Returns medians. */
+/** This build, then each of `others`: `THIS_BUILD_CODED`, `minio`, `garage`, or the path of another binary. Returns medians. */
 export async function runS3Speed(
   rounds: number,
   others: readonly string[],

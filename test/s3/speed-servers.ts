@@ -3,8 +3,10 @@ import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import { type S3Access, S3Client } from "../../src/engine/client/s3.ts";
 import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import type { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { DefaultCluster } from "../compare/default-cluster.ts";
+import { InstalledCluster } from "../compare/installed-cluster.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
 import { randomBytes } from "./cluster.ts";
 import { GARAGE_KEY, startGarage } from "./garage.ts";
@@ -22,7 +24,9 @@ export type Server = AsyncDisposable & {
   readonly folder: string;
   readonly pids: readonly number[];
   /** The nodes, if they are Cairn's. */
-  readonly cluster: DefaultCluster | null;
+  readonly cluster: Cluster | null;
+  /** The certificate that clients trust, if the server has TLS. */
+  readonly ca?: string | undefined;
 };
 
 /** A server whose nodes can fail. A node is named by its index. */
@@ -34,11 +38,24 @@ export type FailingServer = Server & {
   launch(node: number): void;
 };
 
-/** A subject is `THIS_BUILD`, `minio`, `garage`, or the path of another binary. */
-export function startServer(subject: string, nodeCount: number): Promise<Server> {
-  if (subject === "minio") return startMinio(nodeCount);
+/** A subject is `THIS_BUILD`, `minio`, `garage`, or the path of another binary. Garage has no TLS. */
+export function startServer(subject: string, nodeCount: number, hasTls = false): Promise<Server> {
+  if (subject === "minio") return startMinio(nodeCount, {}, hasTls);
   if (subject === "garage") return startGarageServer(nodeCount);
-  return startCairn(subject === THIS_BUILD ? COMPILED : [subject], nodeCount);
+  const program = subject === THIS_BUILD ? COMPILED : [subject];
+  return (hasTls ? startInstalledCairn : startCairn)(program, nodeCount);
+}
+
+async function startInstalledCairn(program: readonly string[], nodeCount: number): Promise<Server> {
+  const cluster = await InstalledCluster.start(nodeCount, program);
+  return {
+    accesses: cluster.urls("s3").map((url) => ({ ...cluster.s3Key, url })),
+    folder: cluster.bench.folder,
+    pids: cluster.pids,
+    cluster,
+    ca: cluster.ca,
+    [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
+  };
 }
 
 async function startCairn(program: readonly string[], nodeCount: number): Promise<Server> {
@@ -53,6 +70,14 @@ async function startCairn(program: readonly string[], nodeCount: number): Promis
   };
 }
 
+/** Makes the certificate that MinIO's nodes find in their home, with a key of the kind that Cairn's have. */
+async function certifyMinio(home: string, hosts: readonly string[]): Promise<string> {
+  const folder = join(home, ".minio/certs");
+  const names = `subjectAltName=${hosts.map((host) => `IP:${host}`).join()}`;
+  await Bun.$`mkdir -p ${folder}/CAs && cd ${folder} && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=minio -addext ${names} -keyout private.key -out public.crt && cp public.crt CAs`.quiet();
+  return Bun.file(join(folder, "public.crt")).text();
+}
+
 /**
  * Each node has one drive. In a container, MinIO's nodes need an address for each other that
  * is not in 127.0.0.0/8. Run in a network namespace then, and name its address in MINIO_PEER_HOST.
@@ -60,17 +85,21 @@ async function startCairn(program: readonly string[], nodeCount: number): Promis
 export async function startMinio(
   nodeCount: number,
   moreEnv: Record<string, string> = {},
+  hasTls = false,
 ): Promise<FailingServer> {
   const bench = await UpBench.open();
   const key = { accessKey: "campaign", secretKey: "campaign-secret", region: "us-east-1" };
   const isAlone = nodeCount === 1;
   const ports = await findFreePorts(nodeCount);
   const peerHost = isAlone ? undefined : process.env["MINIO_PEER_HOST"];
-  const urls = ports.map((port) => `http://127.0.0.1:${port}`);
+  const hosts = ["127.0.0.1", peerHost ?? "127.0.0.1"];
+  const ca = hasTls ? await certifyMinio(bench.folder, hosts) : undefined;
+  const scheme = hasTls ? "https" : "http";
+  const urls = ports.map((port) => `${scheme}://127.0.0.1:${port}`);
   const dataFolderOf = (node: number): string => join(bench.folder, `drive${node}`);
   const drives = ports.map((port, at) => {
     const path = dataFolderOf(at);
-    return isAlone ? path : `http://${peerHost ?? "127.0.0.1"}:${port}${path}`;
+    return isAlone ? path : `${scheme}://${hosts[1]}:${port}${path}`;
   });
   const listenHost = peerHost === undefined ? "127.0.0.1" : "";
   const env = {
@@ -100,7 +129,7 @@ export async function startMinio(
   };
   for (const url of urls)
     await eventually(
-      () => fetch(`${url}/minio/health/cluster`).catch(() => null),
+      () => fetch(`${url}/minio/health/cluster`, { tls: { ca } }).catch(() => null),
       (answer) => answer?.ok === true,
       60_000,
     );
@@ -111,6 +140,7 @@ export async function startMinio(
     folder: bench.folder,
     pids,
     cluster: null,
+    ca,
     dataFolderOf,
     kill,
     launch: (node) => void children.splice(node, 1, spawnAt(ports[node]!)),
@@ -146,9 +176,11 @@ export class SpeedBucket {
   private readonly sums = new Map<string, number>();
   /** The bodies that no PUT is sending, by their size. */
   private readonly spare = new Map<number, Uint8Array[]>();
+  private readonly trust: BunFetchRequestInit;
   private turn = 0;
 
-  private constructor({ accesses }: Server) {
+  private constructor({ accesses, ca }: Server) {
+    this.trust = ca === undefined ? {} : { tls: { ca } };
     this.gateways = accesses.map((access) => [access.url, new S3Client(access, 0)] as const);
   }
 
@@ -200,6 +232,6 @@ export class SpeedBucket {
   ): [string, RequestInit] {
     const [url, client] = this.gateways[this.turn++ % this.gateways.length]!;
     const { target, headers } = client.sign({ method, path: `speed${path}`, ...more });
-    return [url + target, { method, headers, body: more.body ?? null }];
+    return [url + target, { method, headers, body: more.body ?? null, ...this.trust }];
   }
 }

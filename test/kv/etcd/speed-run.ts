@@ -1,7 +1,7 @@
 /** The experiments `etcd-speed` and `kv-earlier`. The sides take turns, each on a fresh cluster, and `kvpeer` loads them all. */
 import { median } from "../../../src/cmd/bench/statistics.ts";
 import { Cluster } from "../../cluster/cluster.ts";
-import { DefaultCluster } from "../../compare/default-cluster.ts";
+import { InstalledCluster } from "../../compare/installed-cluster.ts";
 import { COMPILED, statusOf } from "../../node/up-bench.ts";
 
 type Rates = Record<string, { readonly perSecond: number; readonly p99Ms: number }>;
@@ -42,11 +42,11 @@ export function runBesideEtcd(
   { rounds, seconds, loads = ETCD_LOADS, nodes = 3 }: Plan,
   print?: (row: object) => void,
 ): Promise<string[]> {
-  const words = [peer, "-seconds", seconds, "-watchers", "1000", "-only", loads.join()];
+  const words = [peer, "-tls", "-seconds", seconds, "-watchers", "1000", "-only", loads.join()];
   async function cairn(): Promise<Rates> {
-    await using live = await new DefaultCluster().open(["--nodes", String(nodes)]);
-    const endpoints = live.ready.nodes.map(({ etcd }) => etcd).join();
-    return await Bun.$`${words} -endpoints ${endpoints}`.json();
+    await using live = await InstalledCluster.start(nodes);
+    const endpoints = live.urls("etcd").join();
+    return await Bun.$`BENCH_PASSWORD=${live.token} ${words} -endpoints ${endpoints}`.json();
   }
   return compare(
     { etcd: () => Bun.$`${words} -nodes ${nodes}`.json(), cairn },

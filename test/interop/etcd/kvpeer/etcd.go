@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -78,18 +79,25 @@ func startEtcd(ctx context.Context, s settings) (*etcd, error) {
 	if err != nil {
 		return nil, err
 	}
+	scheme := "http"
+	if s.tls {
+		scheme = "https"
+	}
 	var members []string
 	for i := range nodeCount {
-		members = append(members, fmt.Sprintf("n%d=http://127.0.0.1:%d", i, ports[nodeCount+i]))
+		members = append(members, fmt.Sprintf("n%d=%s://127.0.0.1:%d", i, scheme, ports[nodeCount+i]))
 	}
 	for i := range nodeCount {
-		client, peer := fmt.Sprintf("http://127.0.0.1:%d", ports[i]), fmt.Sprintf("http://127.0.0.1:%d", ports[nodeCount+i])
+		client, peer := fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[i]), fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[nodeCount+i])
 		metrics := fmt.Sprintf("http://127.0.0.1:%d", ports[2*nodeCount+i])
 		argv := []string{
 			binary, "--name", fmt.Sprintf("n%d", i), "--data-dir", filepath.Join(dir, fmt.Sprintf("n%d", i)), "--log-level", "panic",
 			"--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer,
 			"--listen-metrics-urls", metrics,
 			"--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", "new",
+		}
+		if s.tls {
+			argv = append(argv, "--auto-tls", "--peer-auto-tls")
 		}
 		c.nodes = append(c.nodes, &etcdNode{client: client, metrics: metrics, argv: argv})
 	}
@@ -152,8 +160,20 @@ func (c *etcd) close() {
 	}
 }
 
+func (c *etcd) configFor(node *etcdNode, dialTimeout time.Duration) clientv3.Config {
+	config := clientv3.Config{Endpoints: []string{node.client}, DialTimeout: dialTimeout, Logger: zap.NewNop()}
+	if c.settings.tls {
+		// The nodes are on loopback and sign their own certificates. Only the cost of TLS matters here.
+		config.TLS = &tls.Config{InsecureSkipVerify: true}
+	}
+	if password := os.Getenv("BENCH_PASSWORD"); password != "" {
+		config.Username, config.Password = "root", password
+	}
+	return config
+}
+
 func (c *etcd) connect(node *etcdNode) (*clientv3.Client, error) {
-	made, err := clientv3.New(clientv3.Config{Endpoints: []string{node.client}, DialTimeout: startMax, Logger: zap.NewNop()})
+	made, err := clientv3.New(c.configFor(node, startMax))
 	if err == nil {
 		c.clients = append(c.clients, made)
 	}
@@ -183,7 +203,7 @@ func (c *etcd) leader(ctx context.Context) (*etcdNode, error) {
 }
 
 func (c *etcd) statusOf(ctx context.Context, node *etcdNode) (*clientv3.StatusResponse, error) {
-	asking, err := clientv3.New(clientv3.Config{Endpoints: []string{node.client}, DialTimeout: tryMax, Logger: zap.NewNop()})
+	asking, err := clientv3.New(c.configFor(node, tryMax))
 	if err != nil {
 		return nil, err
 	}
@@ -239,7 +259,7 @@ func (c *etcd) killLeader(ctx context.Context) (time.Duration, error) {
 		if node == leader {
 			continue
 		}
-		made, err := clientv3.New(clientv3.Config{Endpoints: []string{node.client}, DialTimeout: tryMax, Logger: zap.NewNop()})
+		made, err := clientv3.New(c.configFor(node, tryMax))
 		if err != nil {
 			return 0, err
 		}

@@ -3,9 +3,9 @@
 // on, and loads that by etcd's own client. Keys, values, clients and clocks are the same code. It prints one JSON line.
 //
 //	kvpeer [-seconds 3] [-bytes 256] [-via leader|spread] [-kills 0] [-conns 8] [-lean] [-keys 0] [-etcd PATH] [-dir DIR]
-//	       [-endpoints URL,URL,URL] [-watchers 0] [-nodes 3]
+//	       [-endpoints URL,URL,URL] [-watchers 0] [-nodes 3] [-tls]
 //
-// With -endpoints it loads the running nodes of either store by etcd's own client.
+// With -endpoints it loads the running nodes of either store by etcd's own client, as root if $BENCH_PASSWORD is set.
 //
 // With -lean the clients of either store write the bytes of their protocol themselves, a connection each: on two cores net/http
 // and clientv3 take as much of them as the stores do.
@@ -43,6 +43,7 @@ type settings struct {
 	endpoints string
 	watchers  int
 	nodes     int
+	tls       bool
 }
 
 func (s settings) wants(name string) bool {
@@ -93,9 +94,10 @@ func main() {
 	flag.StringVar(&s.endpoints, "endpoints", "", "the etcd ports of the running nodes, with commas")
 	flag.IntVar(&s.watchers, "watchers", 0, "watchers in two more measurements, through clientv3")
 	flag.IntVar(&s.nodes, "nodes", 3, "members of the etcd that it starts")
+	flag.BoolVar(&s.tls, "tls", false, "TLS for clientv3, and between the members of the etcd that it starts")
 	flag.Parse()
 	s.spread = *via == "spread"
-	if s.seconds <= 0 || s.bytes < 1 || s.nodes < 1 || flag.NArg() > 0 || (s.watchers > 0 && (s.lean || os.Getenv("BENCH_NODES") != "")) {
+	if s.seconds <= 0 || s.bytes < 1 || s.nodes < 1 || flag.NArg() > 0 || ((s.watchers > 0 || s.tls) && (s.lean || os.Getenv("BENCH_NODES") != "")) {
 		fmt.Fprintln(os.Stderr, "usage: kvpeer [flags]")
 		os.Exit(2)
 	}
