@@ -81,9 +81,9 @@ function checkAcks(cluster: VolumeCluster, { peers, map, epoch }: OwnerState): s
   for (const { node, isReadable, link, applied } of peers) {
     const mirror = cluster.nodeOf(node, map.name)?.localMirror(map.name);
     if (!isReadable || mirror?.attachment?.link !== link) continue;
-    const held = mirror.open?.store.position.applied ?? applied;
-    if (held < applied)
-      return `V6 ${epoch}.${applied} counts as applied on ${node}, which has only ${epoch}.${held}`;
+    const held = mirror.open?.store.position;
+    if (held?.epoch === epoch && held.applied < applied)
+      return `V6 ${epoch}.${applied} counts as applied on ${node}, which has only ${epoch}.${held.applied}`;
   }
   return null;
 }
