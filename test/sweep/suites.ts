@@ -114,6 +114,13 @@ const smallObjects: Suite = {
     api("mc rm, with delete markers", "mc rm -r --force s/old"),
     api("mc ls --versions", "mc ls -r --versions s/old"),
     api("mc rm --versions", "mc rm -r --force --versions s/old"),
+    prepare("mc mirror tree s/old; mc mirror --overwrite again s/old"),
+    command("s3 access", "cairn s3 access old"),
+    command(
+      "s3 bucket delete --versions",
+      "cairn s3 bucket delete old --versions --yes",
+      "mc rb --force s/old",
+    ),
     command("s3 scrub", "cairn s3 scrub"),
     command("s3 gc", "cairn s3 gc --grace 0 --yes"),
     prepare("cairn s3 mb ledger; cairn s3 bucket audit ledger --yes", null),
