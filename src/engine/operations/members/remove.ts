@@ -22,7 +22,7 @@ import {
   untilReopened,
   untilRolesApplied,
 } from "./log-roles.ts";
-import { requireSameDisk } from "./members-now.ts";
+import { fetchMembers, requireSameDisk } from "./members-now.ts";
 import {
   absentMembersHint,
   chunksText,
@@ -80,6 +80,7 @@ export function* removeMember(
     if (!isGone || !deps.cluster.nodes.some((node) => node.id === id)) throw error;
   }
   yield* untilRemovalStored(removal);
+  yield* requireGone(removal);
   return { version, isChecked: isMarked || removal.census.chunks === 0 };
 }
 
@@ -91,6 +92,14 @@ function* untilRemovalStored({ id, all, others }: RemovalPlan): Task {
     version,
     action: `removes ${id}`,
     caution: `keep the directory of ${id}`,
+  });
+}
+
+/** A node that starts from settings asks to be admitted while its directory is empty, also after a removal. */
+function* requireGone({ id, others }: RemovalPlan): Task {
+  if ((yield* fetchMembers(others)).every((each) => each.id !== id)) return;
+  throw new EngineError("NODE_CHANGED", `${id} was removed, and has joined again with a new disk`, {
+    hint: `if ${id} is to go, run this again: a member that runs exits when it is removed`,
   });
 }
 
