@@ -22,7 +22,7 @@ const onLinux = test.skipIf(process.platform !== "linux");
 
 afterEach(() => void mock.restore());
 
-/** Opens chunks whose borrowed buffers are counted. `isRefused` says when none is free. */
+/** Opens chunks whose borrowed buffers are counted. `isRefused` says when none is free, and `pause` ends their time. */
 async function openCounted(isRefused = (): boolean => false) {
   const closers = new AsyncDisposableStack();
   const folder = closers.use(await emptyFolder());
@@ -40,7 +40,15 @@ async function openCounted(isRefused = (): boolean => false) {
     };
     return { bytes: buffer.bytes, release };
   };
-  return Object.assign(closers, { chunks, files, lent, dir: join(folder.path, "chunks") });
+  const timers = new Set<() => void>();
+  const { timer } = chunks.deps;
+  chunks.deps.timer = (ms, name, work) => {
+    if (name !== "buffer") return timer(ms, name, work);
+    timers.add(work);
+    return () => void timers.delete(work);
+  };
+  const pause = (): void => timers.forEach((work) => void work());
+  return Object.assign(closers, { chunks, files, lent, pause, dir: join(folder.path, "chunks") });
 }
 
 test("a file has its blocks whatever their order and pace, and whenever buffers run out", async () => {
@@ -51,8 +59,9 @@ test("a file has its blocks whatever their order and pace, and whenever buffers 
     late: fc.option(fc.nat(12), { freq: 2 }),
     lastBytes: fc.oneof(fc.constantFrom(0, 4_064, STRIDE), fc.nat(STRIDE)),
     refused: fc.array(fc.boolean(), { maxLength: 4 }),
+    pauses: fc.array(fc.nat(12), { maxLength: 4 }),
   });
-  const holds = fc.asyncProperty(story, async ({ waits, late, lastBytes, refused }) => {
+  const holds = fc.asyncProperty(story, async ({ waits, late, lastBytes, refused, pauses }) => {
     refusals = [...refused];
     const draft = opened.chunks.stage(ID);
     const order = [...waits.keys()].sort((a, b) => Number(a === late) - Number(b === late));
@@ -62,6 +71,7 @@ test("a file has its blocks whatever their order and pace, and whenever buffers 
       const written = draft.write(index, block);
       written.onDone(() => block.fill(0));
       if (waits[index]) await toPromise(written);
+      if (pauses.includes(index)) opened.pause();
     }
     await toPromise(draft.seal(waits.length, blockAt(waits.length).subarray(0, lastBytes)));
     const stored = readFileSync(join(opened.dir, chunkPath(ID)));
@@ -82,6 +92,16 @@ onLinux("blocks in order are written in whole buffers, past the cache", async ()
     [WRITE_BUFFER_BYTES, WRITE_BUFFER_BYTES],
     [2 * WRITE_BUFFER_BYTES, 10 * STRIDE - 2 * WRITE_BUFFER_BYTES],
   ]);
+});
+
+onLinux("a sender that pauses keeps no buffer", async () => {
+  await using opened = await openCounted();
+  const draft = opened.chunks.stage(ID);
+  await toPromise(draft.write(0, blockAt(0)));
+  opened.pause();
+  await toPromise(draft.write(1, blockAt(1)));
+  expect(opened.lent.size).toBe(0);
+  draft.discard();
 });
 
 onLinux("a draft has a file from its first block, and a discarded one keeps nothing", async () => {

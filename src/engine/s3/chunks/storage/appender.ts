@@ -5,6 +5,14 @@
  */
 import { invariant } from "../../../base/invariant.ts";
 import type { Files, WriteBuffer } from "../../../host/files.ts";
+import type { Host } from "../../../host/host.ts";
+
+/** A buffer is passed on after this long even if it is not full, so that a slow or dead sender keeps none. */
+const FILL_MS = 1_000;
+
+type AppenderDeps = Pick<Host, "timer"> & { readonly files: Files };
+/** A buffer that is being filled, and its offset in the file. */
+type OpenBuffer = { readonly at: number; readonly buffer: WriteBuffer; cancelTimer(): void };
 
 export type AppenderOutput = {
   /** Takes bytes of the caller's block, for a write through the cache. */
@@ -16,30 +24,30 @@ export type AppenderOutput = {
 export class Appender {
   /** The number of bytes appended so far. */
   size = 0;
-  private readonly files: Files;
+  private readonly deps: AppenderDeps;
   private readonly bufferBytes: number;
   private readonly output: AppenderOutput;
-  /** The buffer that is being filled, and its offset in the file. */
-  private open: { readonly at: number; readonly buffer: WriteBuffer } | null = null;
+  private open: OpenBuffer | null = null;
 
-  constructor(files: Files, bufferBytes: number, output: AppenderOutput) {
-    this.files = files;
+  constructor(deps: AppenderDeps, bufferBytes: number, output: AppenderOutput) {
+    this.deps = deps;
     this.bufferBytes = bufferBytes;
     this.output = output;
   }
 
   append(block: Uint8Array): void {
-    const { bufferBytes, output } = this;
+    const { deps, bufferBytes, output } = this;
     invariant(block.length < bufferBytes, "a block is shorter than a buffer");
     const rest = this.fill(block);
     if (rest.length === 0) return;
     const gapBytes = (bufferBytes - (this.size % bufferBytes)) % bufferBytes;
-    const buffer = rest.length > gapBytes ? this.files.borrowBuffer(bufferBytes) : null;
+    const buffer = rest.length > gapBytes ? deps.files.borrowBuffer(bufferBytes) : null;
     const plain = buffer === null ? rest : rest.subarray(0, gapBytes);
     if (plain.length > 0) output.plain(this.size, plain);
     this.size += plain.length;
     if (buffer === null) return;
-    this.open = { at: this.size, buffer };
+    const cancelTimer = deps.timer(FILL_MS, "buffer", () => this.flush());
+    this.open = { at: this.size, buffer, cancelTimer };
     this.fill(rest.subarray(gapBytes));
   }
 
@@ -48,12 +56,14 @@ export class Appender {
     const { open } = this;
     if (open === null) return;
     this.open = null;
+    open.cancelTimer();
     const { bytes, release } = open.buffer;
     this.output.buffered(open.at, { bytes: bytes.subarray(0, this.size - open.at), release });
   }
 
   /** Drops the buffer that is being filled. */
   discard(): void {
+    this.open?.cancelTimer();
     this.open?.buffer.release();
     this.open = null;
   }

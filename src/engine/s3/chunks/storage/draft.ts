@@ -128,10 +128,10 @@ export class ChunkDraft<Disk extends DraftDisk = DraftDisk> implements SealSteps
   }
 
   private beginAppending(): void {
-    const { files, settings } = this.chunks.deps;
+    const { deps } = this.chunks;
     // The file is created at once, since a disk is not given up while it has a draft.
     this.start({ from: 0, to: 0, blocks: [], isDirect: false, hasBegun: false });
-    this.appender = new Appender(files, BUFFER_BLOCKS * settings.blockBytes, {
+    this.appender = new Appender(deps, BUFFER_BLOCKS * deps.settings.blockBytes, {
       plain: (at, bytes) => this.writeCached(at, bytes),
       buffered: (from, { bytes, release }) => {
         const to = from + bytes.length;
