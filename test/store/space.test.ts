@@ -16,6 +16,11 @@ test("blocks are counted in fragments, not in the preferred size of a transfer",
   expect(spaceFromStatfs({ ...counts, bsize: 4_096 })).toEqual(wanted);
 });
 
+test("a file system that reports no size is not full, and one without a free block is", () => {
+  const freeOf = (blocks) => spaceFromStatfs({ bavail: 0, blocks, bsize: 4_096 }).freeBytes;
+  expect([freeOf(0), freeOf(100)]).toEqual([2 ** 40, 0]);
+});
+
 test("a file with 16 KiB pages reserves as many pages as one with 4 KiB", async () => {
   const dir = mkdtempSync(join(tmpdir(), "cairn-space-"));
   try {

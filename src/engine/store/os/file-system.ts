@@ -145,6 +145,9 @@ export function canCreateFiles(dir: string, count: number): boolean {
   return files === 0 || ffree >= count;
 }
 
+/** The space of a file system that reports no size, such as ramfs. A write still finds out if it is full. */
+const UNSIZED_BYTES = 2 ** 40;
+
 /**
  * Blocks are counted in units of `frsize`. `bsize` is only the preferred size of a transfer, and is
  * hundreds of times larger on NFS and virtiofs. Systems without `frsize` count in `bsize`.
@@ -158,9 +161,10 @@ export function spaceFromStatfs(found: {
   readonly files?: number;
 }): Space {
   const unitBytes = found.frsize || found.bsize;
+  const hasSize = found.blocks > 0;
   return {
-    freeBytes: found.bavail * unitBytes,
-    totalBytes: found.blocks * unitBytes,
+    freeBytes: hasSize ? found.bavail * unitBytes : UNSIZED_BYTES,
+    totalBytes: hasSize ? found.blocks * unitBytes : UNSIZED_BYTES,
     freeInodes: found.ffree,
     totalInodes: found.files,
   };
