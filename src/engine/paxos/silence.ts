@@ -102,6 +102,7 @@ export function timeoutReason(state: PaxosState, monotonicMs: number): string {
   if (silent.length > 0) return `no answer from ${silent.join(", ")}`;
   if (state.applying.refusedUpTo !== null)
     return `its store is full: ${state.applying.unapplied.length} versions wait for room`;
+  if (isLeaderReady(state)) return "it leads, and has not committed it yet";
   return state.leader === null || state.leading !== null
     ? "no leader is known, though every member is responding"
     : `the leader, ${state.leader}, has not committed it yet`;
