@@ -81,6 +81,9 @@ export class FinalVolumeCheck {
 
   awaitWhole(): void {
     const { cluster, map, workload } = this;
+    // A client asks for an owner again and again. This asks once, so the nodes must know the volume by then.
+    const isKnown = (): boolean => cluster.nodeOf(cluster.awakeNode())?.mapOf(map.id) !== undefined;
+    if (!cluster.world.trace.marks.has("volume.claimed")) this.wait(isKnown);
     cluster.wake(cluster.awakeNode(), map);
     const isTidy = (): boolean =>
       !needsCleanup(treeOf(cluster.activeOwner(map.id)?.state.map ?? map));
