@@ -66,8 +66,8 @@ test.skipIf(!canMount)(
     expect(await client.call("delete", withValues)).toMatchObject({ code: 8 });
     expect(await client.call("revoke", { ID })).toHaveProperty("header");
     const words = ["kv", "delete", "--prefix", "large/", "--cluster", ready.nodes[0]!.admin];
-    const deleted = Bun.spawn([...COMPILED, ...words]);
-    expect(await deleted.stdout.text()).toBe(`${count}\n`);
+    const deleted = Bun.spawn([...COMPILED, ...words, "--json"]);
+    expect(await deleted.stdout.json()).toMatchObject({ deleted: count });
     for (let n = 0; n < 20; n++) await succeeds(ready, "PUT", `again${n}`, 60_000);
   },
   120_000,
