@@ -47,6 +47,7 @@ const PURPOSES: ReadonlyMap<string, string> = new Map(
     "host.tick": "check leases and resends",
     "host.catalog": "look for new volumes",
     "host.period": "do periodic work",
+    "host.buffer": "write a buffer that has not filled",
     "host.read": "a read from the disk ends",
     "host.write": "a write to the page cache ends",
     "host.fsync": "an fsync ends",
