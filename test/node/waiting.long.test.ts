@@ -21,6 +21,17 @@ test("an idle node lists nothing, and an unknown node is refused", async () => {
   expect((await live.run("debug", "waiting", "z")).stderr).toContain("the nodes are a, b, c");
 });
 
+test("garbage is listed with its guard until it is collected", async () => {
+  await live.run("s3", "mb", "docs");
+  await live.run("s3", "put", import.meta.resolveSync("../../CHANGELOG.md"), "docs/x");
+  await live.run("s3", "delete", "docs/x");
+  const owed = /^collection of chunk \S+ at a: .*grace period of 60 minutes/m;
+  const list = async () => (await live.run("debug", "waiting", "a")).stdout;
+  await eventually(list, (text) => owed.test(text));
+  expect((await live.run("s3", "gc", "--grace", "0", "--yes")).status).toBe(0);
+  expect(await list()).not.toContain("collection");
+});
+
 test("each service's requests name the peers that they wait for, and only the command shows keys", async () => {
   expect((await live.run("volume", "create", "v", "--size", "16M", "--on", "a,b,c")).status).toBe(
     0,

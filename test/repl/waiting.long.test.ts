@@ -5,6 +5,7 @@ import * as fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { areas } from "../../src/engine/debugger/areas.ts";
 import type { RunningSim } from "../../src/engine/debugger/verbs/area.ts";
+import { backlogLines } from "../../src/engine/debugger/waiting/backlog.ts";
 import {
   type Explanation,
   explainOwnWork,
@@ -144,7 +145,12 @@ test.each(WORLDS)(
           for (const line of [...faults, request, `step ${count}`]) session.say(line);
         const all = explanationsOf(session.scenario.open!);
         if (all.length === 0) return;
-        expect(session.say("waiting")).toEqual(all.map(explanationLine));
+        const { world, subjects } = session.scenario.open!;
+        const backlog = subjects.flatMap((subject) => subject.backlog?.() ?? []);
+        expect(session.say("waiting")).toEqual([
+          ...all.map(explanationLine),
+          ...backlogLines(world, backlog),
+        ]);
         expectAdvance(session, all[choice % all.length]!);
         checkedCount++;
       },

@@ -74,7 +74,7 @@ const INNER_LAYERS: Readonly<Record<string, Layers>> = {
     ["kv", "assignment"],
     ["sync"],
     ["rehearse", "search", "founding"],
-    ["whatif", "operations"],
+    ["whatif", "why-not", "operations"],
     ["node"],
     ["life", "real"],
     ["scenario", "areas.ts"],

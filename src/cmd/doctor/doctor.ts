@@ -19,10 +19,10 @@ import {
 import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { type NodeWaitRow, waitLine } from "./waiting.ts";
+import { type NodeOwedRow, type NodeWaitRow, owedLine, waitLine } from "./waiting.ts";
 
 const FOUND_PROBLEMS = 8;
-const WAITING_HINT = "  `cairn debug waiting` lists all requests that wait";
+const WAITING_HINT = "  `cairn debug waiting` lists all that waits";
 /** The checks that need a node's report from `/doctor`. */
 const MACHINE_CHECKS = ["clocks", "descriptors", "key-files", "ports"];
 
@@ -42,13 +42,15 @@ type Report = {
   readonly memory: readonly NodeMemory[];
   /** The requests that have waited long. They are no findings: what they wait for is, if it is a fault. */
   readonly waiting: readonly NodeWaitRow[];
+  /** The background work that is blocked, which is no finding either. */
+  readonly backlog: readonly NodeOwedRow[];
 };
 
 export const doctor = command({
   name: "doctor",
   summary: "Check the nodes and their machines, and say what to fix",
   details:
-    "Reports every problem that `cairn status` lists. Also checks the links between each pair of nodes, clocks, versions, descriptor limits, key file modes, quorum margins, unprotected ports, and whether each node could start again and take over the log. Shows memory limits, and names low ones and slow disks, links and nodes and requests that have waited for over a second, which are not findings.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
+    "Reports every problem that `cairn status` lists. Also checks the links between each pair of nodes, clocks, versions, descriptor limits, key file modes, quorum margins, unprotected ports, and whether each node could start again and take over the log. Shows memory limits, and names low ones and slow disks, links and nodes, requests that have waited for over a second and background work that is blocked, which are not findings.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
   args: [],
   options: [],
   errors: ["NOT_FOUND"],
@@ -94,6 +96,7 @@ async function examine(
       slow: [],
       memory: [],
       waiting: [],
+      backlog: [],
       unsure: [],
     };
   }
@@ -128,14 +131,16 @@ async function examine(
     waiting: surveyed.nodes.flatMap(({ id, facts }) =>
       (facts?.waiting ?? []).map((row) => ({ node: id, ...row })),
     ),
+    backlog: surveyed.nodes.flatMap(({ id, facts }) =>
+      (facts?.backlog ?? []).map((row) => ({ node: id, ...row })),
+    ),
     successors: failoverCandidates(surveyed),
   };
 }
 
-function reportText(
-  { nodes, checks, quorums, findings, awaitsFinalize, slow, successors, memory, waiting }: Report,
-  unsure: readonly string[],
-): string {
+function reportText(report: Report, unsure: readonly string[]): string {
+  const { nodes, checks, quorums, findings, awaitsFinalize, slow, successors, memory } = report;
+  const waiting = [...report.waiting.map(waitLine), ...report.backlog.map(owedLine)];
   const rows = checks.map((name) => {
     const count = findings.filter(({ check }) => check === name).length;
     if (count > 0) return [name, count === 1 ? "1 finding" : `${count} findings`];
@@ -165,7 +170,7 @@ function reportText(
         : `warning: ${escapeLine(node)}: ${warning.problem}\n  fix: ${warning.fix}`,
     ),
     ...slow.map((part) => slowAdvice(part).map(escapeLine).join("\n")),
-    ...(waiting.length === 0 ? [] : [[...waiting.map(waitLine), WAITING_HINT].join("\n")]),
+    ...(waiting.length === 0 ? [] : [[...waiting, WAITING_HINT].join("\n")]),
     ...(awaitsFinalize ? [FINALIZE_REMINDER] : []),
     nodes.length === 0 ? "no node answered" : escapeLine(`checked ${nodes.join(", ")}`),
   ];

@@ -10,6 +10,7 @@ import { fetchStatuses, namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log/client.ts";
 import { toPromise } from "../../engine/host/task.ts";
+import { stepsAwaited } from "../../engine/log/api/backlog.ts";
 import { assessLogLoss, logLossText, parseBurnOption } from "../../engine/operations/log/burn.ts";
 import {
   fetchMergeView,
@@ -204,7 +205,7 @@ export const mergeExplain = command({
         "MERGE_QUORUM_IMPOSSIBLE",
         `k ${k}: there are only ${merge.standings.length} secondaries`,
       );
-    const explained = explainQuorum(view.primary ?? "primary", merge, k);
+    const explained = explainQuorum(view.primary ?? "primary", merge, k, view.nodes);
     const isShut = merge.latch === null && merge.gate?.open !== true;
     await ctx.answer(
       { ...explained, gate: merge.gate },
@@ -231,11 +232,18 @@ type Explained = {
     readonly otherReading: number | null;
     readonly waits: QuorumShortfall | null;
   }[];
+  /** The entries that each storage node does not know to be signed, or null if it has not said. */
+  readonly storages: readonly { readonly id: string; readonly unsettledCount: number | null }[];
   readonly notes: readonly string[];
 };
 
 /** Everything that `merge explain` prints; pure. */
-export function explainQuorum(primary: string, merge: PrimaryView, k: number): Explained {
+export function explainQuorum(
+  primary: string,
+  merge: PrimaryView,
+  k: number,
+  nodes: MergeView["nodes"] = [],
+): Explained {
   const sizes = sizesOf(merge);
   const reading = evaluateQuorum(sizes, k);
   const { currentSize, signedSize, standings, notes } = merge;
@@ -255,6 +263,9 @@ export function explainQuorum(primary: string, merge: PrimaryView, k: number): E
     next,
     all: quorumShortfall(sizes, k, currentSize),
     each,
+    storages: nodes
+      .filter(({ roles }) => roles.includes("storage"))
+      .map(({ id, unsettledCount = null }) => ({ id, unsettledCount })),
     notes,
   };
 }
@@ -270,6 +281,7 @@ export function quorumExplanationText(explained: Explained, nowMs: number): stri
     reading,
     next,
     all,
+    storages,
     notes,
   } = explained;
   const ageOf = (timeMs: number | null): string =>
@@ -281,7 +293,8 @@ export function quorumExplanationText(explained: Explained, nowMs: number): stri
   const inForce = k === backupquorum ? "effective" : "hypothetical";
   const formula = `  ${inForce}  ${reading.formula} = ${reading.size}   ${verifiedText(reading)}`;
   const waits = [
-    next === null ? "Nothing waits." : quorumShortfallText(next),
+    ...stepsAwaited({ currentSize, signedSize, signableSize: reading.size ?? 0, storages }),
+    ...(next === null ? [] : [quorumShortfallText(next)]),
     ...(all === null || all.size === next?.size ? [] : [quorumShortfallText(all)]),
   ];
   return [
@@ -291,7 +304,7 @@ export function quorumExplanationText(explained: Explained, nowMs: number): stri
       `backupquorum = ${k}${k === backupquorum ? "" : ` (effective: ${backupquorum})`}`,
     ].join("     "),
     formula,
-    `signed ${signedSize ?? "nothing yet"}. ${waits.join(" ")}`,
+    `signed ${signedSize ?? "nothing yet"}. ${waits.join(" ") || "Nothing waits."}`,
     "",
     eachTable(explained),
     ...notes.map((note) => `note: ${note}`),

@@ -54,6 +54,7 @@ const log = {
   storedSize: uint,
   verifiedSize: uint,
   publishedSize: orNull(uint),
+  unsettledCount: optional(uint),
   needsWitnesses: flag,
   isHeld: optional(flag),
   merge: optional(merge),
@@ -311,7 +312,18 @@ export const waitSchema = {
   text,
 };
 
+/** Background work that a node owes. `text` says what keeps it from being done. */
+export const owedSchema = {
+  job: text,
+  subject: text,
+  leftMs: orNull(number),
+  isBlocked: flag,
+  text,
+};
+
 export const machineSchema = {
+  /** For each job, one piece of background work that is blocked. */
+  backlog: optional(list(owedSchema)),
   /** The requests that have waited long, without their keys. */
   waiting: optional(list(waitSchema)),
   // The node's wall clock when the request arrived and when it answered, as in NTP.

@@ -33,6 +33,7 @@ import {
   mapMember,
   nodeStatus,
   overviewSchema,
+  owedSchema,
   reducedAllowance,
   reservationSchema,
   s3Status,
@@ -156,7 +157,11 @@ export const ROUTES = {
   "GET /doctor": { ...REPORT, answer: machineSchema },
   "GET /waiting": {
     hasHead: true,
-    answer: { requests: list({ ...waitSchema, key: orNull(text) }), isPartial: flag },
+    answer: {
+      requests: list({ ...waitSchema, key: orNull(text) }),
+      backlog: optional(list(owedSchema)),
+      isPartial: flag,
+    },
   },
   "GET /overview": { ...REPORT, answer: overviewSchema },
   "GET /overview/findings": {

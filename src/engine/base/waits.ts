@@ -174,6 +174,11 @@ const REASONS = {
   "owner-lease": { text: "the owner's lease", messages: [...MIRROR_ACKS, "volume.ping"] },
   applied: { text: "a quorum of mirrors to apply transaction %", messages: MIRROR_ACKS },
   durable: { text: "a quorum of mirrors to flush transaction %", messages: MIRROR_ACKS },
+  attach: { text: "its answer to an attach", messages: ["volume.attached", "volume.attach"] },
+  resync: {
+    text: "the mirror's answers",
+    messages: ["volume.done", "volume.ranges", "volume.copy", "volume.reset", "volume.scan"],
+  },
   "chunk-block": { text: "block %", messages: ["chunk.block", "chunk.read"] },
   "chunk-copies": { text: "copies of chunk %", messages: ["chunk.ack", "chunk.write"] },
 } as const satisfies Record<string, Reason>;

@@ -342,7 +342,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.surplus-under-placed",
     area: "table",
-    edits: [['if («!this.repairer.mayStillPlace(rows)») return "surplus"', "$& || true"]],
+    edits: [['«this.repairer.mayStillPlace(rows)» ? "unfenced"', "false"]],
   },
   {
     name: "table.unknown-boot-is-over",

@@ -17,16 +17,22 @@ import { queueTransitions } from "../../log/merge/queue/state.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { storageTransitions } from "../../log/merge/storage/state.ts";
 import { runPromotionSeed } from "../../sim/log/promotion-seed.ts";
-import { statusLine } from "../../sim/log/report.ts";
+import { statusLine, statusLines } from "../../sim/log/report.ts";
 import { ScriptedLog } from "../../sim/log/scripted.ts";
 import { runMergeSeed } from "../../sim/log/seed.ts";
 import { runWitnessSeed } from "../../sim/log/witness-seed.ts";
 import type { WitnessCounts } from "../../sim/log/witnesses.ts";
 import { type LogTopology, REGISTER_NODE } from "../../sim/log/world.ts";
 import type { VerbArgs } from "../grammar/words.ts";
-import { logSubject } from "../subjects/log-subject.ts";
+import { logSubject, logsBacklog } from "../subjects/log-subject.ts";
 import { markNames } from "../topics/mark-names.ts";
-import { type Area, type AreaSpec, type Condition, defineArea } from "../verbs/area.ts";
+import {
+  type Area,
+  type AreaSpec,
+  type Condition,
+  defineArea,
+  type Shortfall,
+} from "../verbs/area.ts";
 import { mergeFaultVerbs } from "./fault-verbs.ts";
 import { latchVerbs } from "./latch-verbs.ts";
 import { logVerbs } from "./log-verbs.ts";
@@ -126,14 +132,30 @@ const makeWorld =
     return { world: scenario.world, scenario };
   };
 
+const logShortfall = ({ scenario }: MergeSim): Shortfall => ({
+  facts: [statusLine(scenario), ...statusLines(scenario, scenario.primary).slice(0, 1)],
+  owed: logsBacklog(scenario),
+  remedies: ["unlatch", "round"],
+});
+
 export const mergeConditions: readonly Condition<MergeSim>[] = [
   {
+    name: "SIGNED",
+    summary: "SIGNED: every storage node knows that all its entries are signed",
+    explain: logShortfall,
+    isJob: true,
+    holds: ({ scenario }) =>
+      scenario.shape.storages.every((id) => scenario.statusOf(id)?.unsettledCount === 0),
+  },
+  {
     name: "signed",
+    explain: logShortfall,
     summary: "signed(100): a head of at least that size is final",
     holds: ({ scenario }, size) => (scenario.signedSize ?? -1) >= Number(size),
   },
   {
     name: "ordered",
+    explain: logShortfall,
     summary: "ordered(100): at least that many entries are sequenced",
     holds: ({ scenario }, size) =>
       readEdge(scenario.snapOf(scenario.primary), scenario.config(scenario.primary).log).size >=
@@ -141,6 +163,7 @@ export const mergeConditions: readonly Condition<MergeSim>[] = [
   },
   {
     name: "position",
+    explain: logShortfall,
     summary: "position(s1,100): a secondary's position has reached that size",
     holds({ scenario }, argument) {
       const [secondary = "", size = "0"] = argument.split(",");
@@ -154,6 +177,7 @@ export const mergeConditions: readonly Condition<MergeSim>[] = [
   },
   {
     name: "published",
+    explain: logShortfall,
     summary: "published(f,100): a frontend serves a head of at least that size",
     holds({ scenario }, argument) {
       const [frontend = "", size = "0"] = argument.split(",");

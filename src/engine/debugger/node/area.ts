@@ -160,7 +160,11 @@ const conditionsOf = <Name extends PartName>(
   part: Name,
   conditions: readonly Condition<NodeSim[Name]>[],
 ): Condition<NodeSim>[] =>
-  conditions.map((each) => ({ ...each, holds: (sim, text) => each.holds(sim[part], text) }));
+  conditions.map(({ holds, explain, ...rest }) => ({
+    ...rest,
+    holds: (sim, text) => holds(sim[part], text),
+    ...(explain && { explain: (sim, text) => explain(sim[part], text) }),
+  }));
 
 /** The store's verbs get other names where the volume uses the same ones: `write` and `trim`. */
 const storeVerbs = paxosVerbs.map((verb) =>

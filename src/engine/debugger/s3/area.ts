@@ -31,6 +31,7 @@ import { markNames } from "../topics/mark-names.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../verbs/area.ts";
 import { accessVerbs, signerIn } from "./access-verbs.ts";
 import { chunkLines, classIn, codingLines, damageFile, erasureVerbs } from "./erasure-verbs.ts";
+import { s3JobConditions } from "./jobs.ts";
 import { awaitOutcomes, bucketNamed, request, requestLine, withTrace } from "./requests.ts";
 
 export const BLOCK_BYTES = 1_000;
@@ -470,6 +471,7 @@ export const s3Conditions: readonly Condition<S3Sim>[] = [
     holds: ({ cluster }, node) => cluster.isGateOpen(nodeAmong(cluster.ids, node)),
   },
   leads,
+  ...s3JobConditions,
 ];
 
 /** Where S3 is the only service, `ls` lists objects. With a node, it lists files as in every world. */

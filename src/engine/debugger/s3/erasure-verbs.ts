@@ -43,12 +43,16 @@ export function codingLines(rows: S3Rows): string[] {
   return [parts.join("; ")];
 }
 
+export function chunksOfObject(rows: S3Rows, bucket: string, key: string): Chunk[] {
+  const version = findVersion(rows, bucketOf(rows, bucket), key, null)?.version;
+  const parts = version ? [...(readManifestParts(rows, version) ?? [version])] : [];
+  return parts.flatMap(({ chunk }) => (chunk === null ? null : chunkAt(rows, chunk)) ?? []);
+}
+
 function firstChunkOf({ cluster }: S3Sim, bucket: string, key: string): Chunk {
   const rows = cluster.rowsAt(cluster.newest());
-  const version = rows && findVersion(rows, bucketOf(rows, bucket), key, null)?.version;
-  const id = version ? (version.chunk ?? readManifestParts(rows, version)?.at(0)?.chunk) : null;
-  const chunk = rows && id ? chunkAt(rows, id) : null;
-  if (chunk === null) throw new EngineError("NOT_FOUND", `${key} has no chunk`);
+  const [chunk] = rows === null ? [] : chunksOfObject(rows, bucket, key);
+  if (chunk === undefined) throw new EngineError("NOT_FOUND", `${key} has no chunk`);
   return chunk;
 }
 

@@ -39,6 +39,7 @@ import type { Area, RunningSim } from "../verbs/area.ts";
 import { filePaths } from "../verbs/file-verbs.ts";
 import { COLUMNS_MIN, type SessionAccess } from "../verbs/session-access.ts";
 import { WhatIfRunner, whatIfVerb } from "../whatif/whatif.ts";
+import { answerWhyNot, whyNotVerb } from "../why-not/verb.ts";
 import { agrees, type Comparison } from "./compare.ts";
 import { completionsOf } from "./completion.ts";
 import { correctionLines, isMisread, isRefusal } from "./corrections.ts";
@@ -101,6 +102,7 @@ const scenarioVerbs: readonly VerbInfo[] = [
   rehearseVerb,
   whatIfVerb,
   searchVerb,
+  whyNotVerb,
   {
     name: "save",
     usages: ["FILE [force]"],
@@ -351,6 +353,8 @@ export class Scenario {
     if (name === "rehearse") return this.directorOfWorld().answer(rest, shouldStop);
     if (name === "whatif") return this.askerOf(timeline).answer(rest, shouldStop);
     if (name === "search") return answerSearch(timeline, rest, shouldStop);
+    if (name === "why" && rest[0]?.value === "not")
+      return answerWhyNot(timeline, rest.slice(1), shouldStop);
     return timeline.perform(call, shouldStop, {
       files: this.host.files ?? null,
       page: this.host.page ?? null,

@@ -4,6 +4,7 @@
 import { joinBytes } from "../../base/bytes.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type NodeId } from "../../base/ids.ts";
+import { logBacklog } from "../../log/api/backlog.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { receiptOf } from "../../sim/log/adds.ts";
 import type { ScriptedLog } from "../../sim/log/scripted.ts";
@@ -12,7 +13,7 @@ import { DAEMON } from "../../sim/world/process.ts";
 import { MERGE_DESIGN } from "../steps/designs.ts";
 import { type Fact, factsOf } from "./facts.ts";
 import { clusterFact } from "./store-subjects.ts";
-import type { Subject } from "./subject.ts";
+import type { NodeWork, Subject } from "./subject.ts";
 
 const fact = factsOf("log");
 
@@ -63,6 +64,11 @@ function nodeFact({ world }: ScriptedLog, id: NodeId): Fact {
   return clusterFact("node", id, world.node(id).paused ? "paused" : "up");
 }
 
+export const logsBacklog = (log: ScriptedLog): NodeWork[] =>
+  log.nodeIds
+    .filter((id) => log.world.running(id, DAEMON) !== null)
+    .flatMap((node) => logBacklog(log.statusOf(node)).map((work) => ({ node, work })));
+
 /** Probes can wait for signatures only while the log merges by itself. */
 export const logSubject = (log: ScriptedLog, isAutomatic = (): boolean => false): Subject => ({
   design: MERGE_DESIGN,
@@ -82,6 +88,7 @@ export const logSubject = (log: ScriptedLog, isAutomatic = (): boolean => false)
     ...["fetch", "backup", "dist"].flatMap((step) => [`merge ${step}`, `merge ${step} start`]),
   ],
   isSettled: () => true,
+  backlog: () => logsBacklog(log),
   facts: () => [...log.nodeIds.map((id) => nodeFact(log, id)), ...sizeFacts(log), ...addFacts(log)],
   sumsUp: ({ kind }) => kind === "size",
   manualWork() {

@@ -114,6 +114,14 @@ export function s3Subject(s3: S3Sim): Subject {
       "gc",
     ],
     isSettled: () => haveFollowersCaughtUp(paxos),
+    backlog: () =>
+      s3.cluster.ids.flatMap((node) =>
+        (s3.cluster.nodeAt(node)?.table.backlog() ?? []).map((work) => ({ node, work })),
+      ),
+    repairs: () =>
+      s3.cluster.ids.flatMap((id) =>
+        s3.cluster.nodeAt(id)?.table.store.isRoomy === false ? `space ${id} free` : [],
+      ),
     facts() {
       const [store] = authoritativeStores(paxos);
       const rows = store === undefined ? null : new S3Rows(store.view, store.version);

@@ -28,7 +28,7 @@ const newestVersion = (paxos: PaxosCluster): number =>
 export const settledLeader = (paxos: PaxosCluster): NodeId | undefined =>
   paxos.nodeIds.find((id) => paxos.isSettledAt(id));
 
-function nodeState(paxos: PaxosCluster, id: NodeId): NodeState {
+export function nodeState(paxos: PaxosCluster, id: NodeId): NodeState {
   if (!paxos.isUp(id)) return paxos.isCopying(id) ? "flagged" : "down";
   if (paxos.world.node(id).paused) return "paused";
   if (paxos.isCopying(id)) return "copying";

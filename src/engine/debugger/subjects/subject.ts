@@ -2,6 +2,7 @@
  * What `whatif` and `search` need to know of each service of a world: its design, who has which role, the clients
  * that measure a pause, and the facts of its state.
  */
+import type { OwedWork } from "../../base/backlog.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { ServiceProbe } from "../../sim/probes/client.ts";
 import type { Design } from "../steps/designs.ts";
@@ -17,6 +18,8 @@ export type ManualWork = {
   watch(): (hasFailed: boolean) => boolean;
 };
 
+export type NodeWork = { readonly node: NodeId; readonly work: OwedWork };
+
 export type Subject = {
   readonly design: Design;
   /** The nodes that have the service's roles now. The design's steps cast further roles. */
@@ -31,4 +34,8 @@ export type Subject = {
   /** The requests and steps that `search` tries, as lines. `up` are the running nodes, and `turn` makes each write differ. */
   work(up: readonly NodeId[], turn: number): readonly string[];
   manualWork?(): ManualWork | null;
+  /** The background work that the running nodes owe. */
+  backlog?(): NodeWork[];
+  /** The lines that end the faults of the service's own verbs. */
+  repairs?(): string[];
 };

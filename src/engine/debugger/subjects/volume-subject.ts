@@ -5,10 +5,11 @@ import type { NodeId } from "../../base/ids.ts";
 import { SECTOR_BYTES } from "../../sim/host/files.ts";
 import { VolumeProbe } from "../../sim/probes/volume.ts";
 import type { ScenarioVolume, ScriptedVolumes } from "../../sim/volume/scripted.ts";
+import { volumeBacklog } from "../../volume/backlog.ts";
 import { VOLUME_DESIGN } from "../steps/designs.ts";
 import { type Fact, factsOf } from "./facts.ts";
 import { clusterFacts, haveFollowersCaughtUp, isInQuorum, paxosRoles } from "./store-subjects.ts";
-import type { Subject } from "./subject.ts";
+import type { NodeWork, Subject } from "./subject.ts";
 
 const serviceOf = ({ map }: ScenarioVolume): string => `volume ${map.name}`;
 
@@ -49,6 +50,13 @@ function volumeFacts(scenario: ScriptedVolumes, volume: ScenarioVolume): Fact[] 
   return [...state, ...writes];
 }
 
+export const volumesBacklog = ({ cluster }: ScriptedVolumes): NodeWork[] =>
+  [...cluster.daemons].flatMap(([node, { lanes }]) =>
+    cluster.isUp(node)
+      ? [...lanes.values()].flatMap(volumeBacklog).map((work) => ({ node, work }))
+      : [],
+  );
+
 export function volumeSubject(scenario: ScriptedVolumes): Subject {
   const { cluster } = scenario;
   const { paxos } = cluster;
@@ -71,6 +79,8 @@ export function volumeSubject(scenario: ScriptedVolumes): Subject {
       const write = `write ${name} fill=${Uint8Array.of(turn * 0x11).toHex()}`;
       return [write, `${write} start`, `${write} fua start`, `flush ${name}`, `read ${name}`];
     },
+    backlog: () => volumesBacklog(scenario),
+    repairs: () => ["release"],
     isSettled() {
       const volume = first();
       const stale = volume === undefined ? [] : staleNodesOf(scenario, volume);

@@ -13,13 +13,13 @@ import { profileNamed } from "../../sim/sync/profiles.ts";
 import { type Laggards, ScriptedPaxos } from "../../sim/sync/scripted.ts";
 import { runSyncSeed } from "../../sim/sync/seed.ts";
 import { holdTransitions, providerTransitions, requesterTransitions } from "../../sync/phases.ts";
-import { didYouMean, type VerbArgs } from "../grammar/words.ts";
+import { didYouMean, nodeAmong, type VerbArgs } from "../grammar/words.ts";
 import { leaseEnded, revisionVerbs } from "../kv/verbs.ts";
 import { type PaxosSim, paxosVerbs } from "../paxos/verbs.ts";
-import { paxosSubject, syncSubject } from "../subjects/store-subjects.ts";
+import { nodeState, paxosSubject, syncSubject } from "../subjects/store-subjects.ts";
 import { markNames } from "../topics/mark-names.ts";
-import { type Area, type Condition, defineArea } from "../verbs/area.ts";
-import { syncVerbs } from "./verbs.ts";
+import { type Area, type Condition, defineArea, type Shortfall } from "../verbs/area.ts";
+import { syncExplanation, syncVerbs } from "./verbs.ts";
 
 /** The most versions that a world may begin with. Longer histories are built by a scenario's own writes. */
 const LAST_MAX = 10_000;
@@ -103,14 +103,34 @@ function checkPhase(transitions: object, phase: string): void {
   );
 }
 
+/** Explains a condition whose argument begins with a node. */
+function nodeShortfall({ scenario }: PaxosSim, argument: string): Shortfall {
+  const id = nodeAmong(scenario.nodeIds, argument.split(",")[0] ?? "");
+  const state = scenario.isUp(id) ? scenario.stateOf(id) : null;
+  const own = state
+    ? `${id} is ${state.phase}, and has applied version ${state.applying.applied}`
+    : `${id} is down`;
+  const ofSync = state && nodeState(scenario, id) !== "up" && scenario.syncOf(id);
+  const facts = [own, scenario.statusLine(), ...(ofSync ? syncExplanation(scenario, id) : [])];
+  return { facts, owed: [], remedies: [] };
+}
+
 export const syncConditions: readonly Condition<PaxosSim>[] = [
   {
+    name: "SYNCED",
+    summary: "SYNCED(c): the node has a whole store with the newest version, and is in the quorum",
+    explain: nodeShortfall,
+    holds: ({ scenario }, node) => nodeState(scenario, nodeAmong(scenario.nodeIds, node)) === "up",
+  },
+  {
     name: "LEADING",
+    explain: nodeShortfall,
     summary: "LEADING(a): the node leads, is settled, and holds leases of a majority",
     holds: ({ scenario }, node) => scenario.isSettledAt(node as NodeId),
   },
   {
     name: "PHASE",
+    explain: nodeShortfall,
     summary: "PHASE(a,following): the node is in this phase",
     holds({ scenario }, argument) {
       const [node = "", phase = ""] = argument.split(",");
@@ -120,6 +140,7 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
   },
   {
     name: "APPLIED",
+    explain: nodeShortfall,
     summary: "APPLIED(b,12): the node's store has at least that version",
     holds({ scenario }, argument) {
       const [node = "", version = "0"] = argument.split(",");
@@ -128,6 +149,7 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
   },
   {
     name: "SYNC",
+    explain: nodeShortfall,
     summary:
       "SYNC(c,copying): the node's requester is in this phase: probing, requested, clearing, copying, replaying, verifying, joined",
     holds({ scenario }, argument) {
@@ -138,6 +160,7 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
   },
   {
     name: "PROVIDES",
+    explain: nodeShortfall,
     summary:
       "PROVIDES(b,draining): a transfer of the node is in this phase: holding, streaming, draining",
     holds({ scenario }, argument) {
@@ -150,6 +173,7 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
   },
   {
     name: "CHUNK",
+    explain: nodeShortfall,
     summary: "CHUNK(c,4): the node has that chunk, or a later one, on its disk",
     holds({ scenario }, argument) {
       const [node = "", number = "1"] = argument.split(",");

@@ -33,6 +33,13 @@ function syncAt(scenario: ScriptedPaxos, id: NodeId): SyncState {
   );
 }
 
+export const syncExplanation = (scenario: PaxosSim["scenario"], id: NodeId): readonly string[] =>
+  explainSyncState(
+    syncAt(scenario, id),
+    { ...versionsIn(scenario.snapOf(id)), leader: scenario.stateOf(id)?.leader ?? null },
+    scenario.monotonicMs(id),
+  );
+
 export const syncVerbs: readonly Verb<PaxosSim>[] = [
   {
     name: "sync status",
@@ -54,13 +61,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
       const named = words.optionalNode("node");
       return (
         named === null ? scenario.nodeIds.filter((id) => scenario.isUp(id)) : [named]
-      ).flatMap((id) =>
-        explainSyncState(
-          syncAt(scenario, id),
-          { ...versionsIn(scenario.snapOf(id)), leader: scenario.stateOf(id)?.leader ?? null },
-          scenario.monotonicMs(id),
-        ),
-      );
+      ).flatMap((id) => syncExplanation(scenario, id));
     },
   },
   {

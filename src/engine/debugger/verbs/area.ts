@@ -12,7 +12,7 @@ import { withCommands } from "../grammar/commands.ts";
 import type { VerbCall } from "../grammar/grammar.ts";
 import type { VerbInfo, VerbService } from "../grammar/verb-info.ts";
 import { didYouMean, VerbArgs, withFreeTextArgs } from "../grammar/words.ts";
-import type { Subject } from "../subjects/subject.ts";
+import type { NodeWork, Subject } from "../subjects/subject.ts";
 import type { RunVerdict } from "../subjects/verdict.ts";
 
 /** The state that verbs act on. Each area adds its own state beside the world. */
@@ -28,6 +28,19 @@ export type Condition<S extends Simulation> = {
   readonly name: string;
   readonly summary: string;
   holds(sim: S, argument: string): boolean;
+  /** Whether it stands for the end of background work. Such a state lasts, and is tested only now and then. */
+  readonly isJob?: true;
+  /** Says why it does not hold. By default, the world's status does. */
+  explain?(sim: S, argument: string): Shortfall;
+};
+
+/** What keeps a condition false. */
+export type Shortfall = {
+  /** The values that the condition compares, as lines. */
+  readonly facts: readonly string[];
+  readonly owed: readonly NodeWork[];
+  /** The operator's commands that would do the work, in their order. */
+  readonly remedies: readonly string[];
 };
 
 export type AreaSpec<S extends Simulation> = {
@@ -97,6 +110,7 @@ export type RunningSim = Simulation & {
   run(name: string, call: VerbCall): readonly string[] | null;
   /** A test for a condition, `NAME` or `NAME(argument)`; refuses a name it does not have. */
   condition(text: string): () => boolean;
+  explain(condition: string): Shortfall & { readonly isJob: boolean };
 };
 
 /** A ready-made world. */
@@ -134,6 +148,9 @@ const STEP_CONDITION = {
   summary: "step(8) or step(snapshot): a design has taken this step; `steps` lists them",
 };
 
+/** The virtual time between two tests of a job's condition, which may read every disk. */
+const JOB_TEST_MS = 250;
+
 const BROKEN_CONDITION: Condition<Simulation> = {
   name: "broken",
   summary: "broken: an invariant is broken",
@@ -166,6 +183,12 @@ export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
         status: () => spec.status(sim),
         run: (name, words) => runVerb(spec.verbs, sim, name, words),
         condition: (text) => conditionOf(conditions, sim, text),
+        explain(text) {
+          const { found, argument } = findCondition(conditions, text);
+          const shortfall = found?.explain?.(sim, argument);
+          const usual = (): Shortfall => ({ facts: spec.status(sim), owed: [], remedies: [] });
+          return { ...(shortfall ?? usual()), isJob: found?.isJob === true };
+        },
       };
     },
   };
@@ -201,20 +224,33 @@ export const verbKeysOf = ({ usages }: Pick<VerbInfo, "usages">): string[] => [
 const knowsKeys = (verb: VerbInfo, call: VerbCall): boolean =>
   call.every(({ key }) => key === null || verbKeysOf(verb).includes(key));
 
+function findCondition<S extends Simulation>(
+  conditions: readonly Condition<S>[],
+  text: string,
+): { name: string; argument: string; found: Condition<S> | undefined } {
+  const [, name = text, argument = ""] = /^([\w.-]+)(?:\((.*)\))?$/.exec(text) ?? [];
+  return { name, argument, found: conditions.find((condition) => condition.name === name) };
+}
+
 function conditionOf<S extends Simulation>(
   conditions: readonly Condition<S>[],
   sim: S,
   text: string,
 ): () => boolean {
-  const [, name = text, argument = ""] = /^([\w.-]+)(?:\((.*)\))?$/.exec(text) ?? [];
-  const found = conditions.find((condition) => condition.name === name);
+  const { name, argument, found } = findCondition(conditions, text);
   const names = conditions.map((each) => each.name);
   if (found === undefined)
     throw new EngineError(
       "PARSE",
       `unknown condition ${text}; choose from: ${names.join(", ") || "none"}${didYouMean(name, names)}`,
     );
-  return () => found.holds(sim, argument);
+  if (found.isJob !== true) return () => found.holds(sim, argument);
+  let last = { atMs: Number.NEGATIVE_INFINITY, holds: false };
+  return () => {
+    const atMs = sim.world.nowMs;
+    if (atMs - last.atMs >= JOB_TEST_MS) last = { atMs, holds: found.holds(sim, argument) };
+    return last.holds;
+  };
 }
 
 export function areaNamed(name: string, known: readonly Area[]): Area {

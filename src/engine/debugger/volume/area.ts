@@ -9,9 +9,9 @@ import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { needsCleanup, treeOf } from "../../volume/layers/tree.ts";
 import { nodeAmong, type VerbArgs } from "../grammar/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../grammar/zones.ts";
-import { volumeSubject } from "../subjects/volume-subject.ts";
+import { volumeSubject, volumesBacklog } from "../subjects/volume-subject.ts";
 import { markNames } from "../topics/mark-names.ts";
-import { type Area, type Condition, defineArea } from "../verbs/area.ts";
+import { type Area, type Condition, defineArea, type Shortfall } from "../verbs/area.ts";
 import { clientVerbs } from "./client-verbs.ts";
 import { ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
@@ -53,9 +53,19 @@ function makeWorld(words: VerbArgs): VolumeSim {
   return { world: scenario.cluster.world, scenario };
 }
 
+/** Explains a condition whose argument has the volume's name at this place. */
+const volumeShortfall =
+  (place: number) =>
+  ({ scenario }: VolumeSim, argument: string): Shortfall => ({
+    facts: scenario.volumeLines(scenario.volume(argument.split(",")[place] || null)),
+    owed: volumesBacklog(scenario),
+    remedies: [],
+  });
+
 export const volumeConditions: readonly Condition<VolumeSim>[] = [
   {
     name: "SERVING",
+    explain: volumeShortfall(0),
     summary: "SERVING or SERVING(v): the newest owner could answer a flush",
     holds: ({ scenario }, name) =>
       scenario.cluster.ownersOf(scenario.volume(name || null).map.id)[0]?.state.isServing() ===
@@ -63,6 +73,7 @@ export const volumeConditions: readonly Condition<VolumeSim>[] = [
   },
   {
     name: "OWNER",
+    explain: volumeShortfall(1),
     summary: "OWNER(b) or OWNER(b,v): the node owns the newest active epoch",
     holds({ scenario }, argument) {
       const [node = "", name = null] = argument.split(",");
@@ -72,6 +83,7 @@ export const volumeConditions: readonly Condition<VolumeSim>[] = [
   },
   {
     name: "STALE",
+    explain: volumeShortfall(1),
     summary: "STALE(c) or STALE(c,v): the committed map calls this mirror stale",
     holds({ scenario }, argument) {
       const [node = "", name = null] = argument.split(",");
@@ -82,11 +94,13 @@ export const volumeConditions: readonly Condition<VolumeSim>[] = [
   },
   {
     name: "WHOLE",
+    explain: volumeShortfall(0),
     summary: "WHOLE or WHOLE(v): every mirror is clean and attached, and the window is empty",
     holds: ({ scenario }, name) => scenario.cluster.isWhole(scenario.volume(name || null).map.id),
   },
   {
     name: "MERGED",
+    explain: volumeShortfall(0),
     summary:
       "MERGED or MERGED(v): the layers of deleted snapshots are merged, and their space is free",
     holds: ({ scenario }, name) =>

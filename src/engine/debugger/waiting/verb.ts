@@ -5,6 +5,7 @@ import { pluralized } from "../../base/text.ts";
 import { didYouMean, type VerbArgs } from "../grammar/words.ts";
 import type { Verb } from "../verbs/area.ts";
 import type { ScenarioSim } from "../verbs/verbs.ts";
+import { backlogLines } from "./backlog.ts";
 import { explainOwnWork, explainRequest, explanationLine } from "./explain.ts";
 
 const LINES_MAX = 40;
@@ -14,7 +15,7 @@ export const waitingVerb: Verb<ScenarioSim> = {
   usages: ["[NODE]", "EVENT", "WORD…"],
   example: "waiting",
   summary:
-    "say what each open request, merge step and store sync waits for, from whom, where that message or flush is, and when it gives up; or only those of a node, the request with that number, or those that begin with these words",
+    "say what each open request, merge step and store sync waits for, from whom, where that message or flush is, and when it gives up, and then which background work is owed and why; or only those of a node, the request with that number, or those that begin with these words",
   isReading: true,
   run({ world, open }, words) {
     const given = words.rest();
@@ -42,9 +43,17 @@ export const waitingVerb: Verb<ScenarioSim> = {
         ...found.slice(0, LINES_MAX).map(explanationLine),
         `… ${pluralized(requests.length, "request is", "requests are")} open in all`,
       ];
-    if (found.length > 0) return found.map(explanationLine);
+    const backlog = open.subjects.flatMap((subject) => subject.backlog?.() ?? []);
+    const owed = backlog.filter(
+      ({ node, work }) => typed === "" || typed === node || typed === work.job,
+    );
+    const lines = [...found.map(explanationLine), ...backlogLines(world, owed)];
+    if (lines.length > LINES_MAX)
+      return [...lines.slice(0, LINES_MAX), `… and ${lines.length - LINES_MAX} more`];
+    if (lines.length > 0) return lines;
     if (typed === "" || isNode) return [`nothing waits${isNode ? ` at ${typed}` : ""}`];
-    throw unknownRequest(words, typed, nodes, [...requests, ...own]);
+    const jobs = backlog.map(({ work }) => ({ event: null, text: work.job }));
+    throw unknownRequest(words, typed, nodes, [...requests, ...own, ...jobs]);
   },
 };
 

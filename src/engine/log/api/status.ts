@@ -14,6 +14,7 @@ import { chooseSignSize, quorumFormula, type SecondaryPosition } from "../merge/
 import { readWitnessFile, type WitnessRecord } from "../merge/publish/witness-file.ts";
 import { needsWitnesses } from "../merge/publish/witness-policy.ts";
 import { mergeRows, readEdge } from "../merge/records.ts";
+import { readCounters } from "../merge/storage/state.ts";
 import { type PublishState, readPublishStates } from "./publish-state.ts";
 import { logVkey } from "./reads.ts";
 
@@ -31,6 +32,8 @@ export type LogStatus = {
   readonly verifiedSize: number;
   readonly publishedSize: number | null;
   readonly cosignedSize: number | null;
+  /** The entries that this node has taken, and does not know to be signed. */
+  readonly unsettledCount: number;
   /** Whether checkpoints wait for outside witnesses, as far as this node's store knows. */
   readonly needsWitnesses: boolean;
   /** Set while the log waits for `log resume` after a restore. */
@@ -91,6 +94,7 @@ export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
   const sizes = isPrimary
     ? { orderSize: edgeSize, storedSize: edgeSize, verifiedSize: edgeSize }
     : mergeRows.copy(snap, config.log);
+  const { nextSeq, settledSeq } = readCounters(snap, config);
   return {
     name: config.logName,
     origin: config.origin,
@@ -104,6 +108,7 @@ export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
     verifiedSize: sizes.verifiedSize,
     publishedSize: mergeRows.published(snap, config.log)?.size ?? null,
     cosignedSize: mergeRows.cosigned(snap, config.log)?.size ?? null,
+    unsettledCount: Math.max(0, nextSeq - settledSeq),
     needsWitnesses: needsWitnesses(
       unlessDamaged(() => mergeRows.register(snap, config.log))?.head ?? null,
     ),

@@ -4,6 +4,7 @@
  */
 
 import { resolve } from "node:path";
+import type { OwedWork } from "../../base/backlog.ts";
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -317,6 +318,10 @@ export class S3Host {
   waits(): Future<ListedWait[]>[] {
     const own = new Future<ListedWait[]>().resolve(this.table?.mover.waits() ?? []);
     return [own, ...(this.lanes?.waits() ?? [])];
+  }
+
+  owedWork(): OwedWork[] {
+    return this.table?.backlog() ?? [];
   }
 
   /** Whether the member's chunk store did not answer its last ping. */

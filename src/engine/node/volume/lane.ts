@@ -4,6 +4,7 @@
  */
 
 import { answerVolumeCall, type VolumeCall } from "../../admin/volumes.ts";
+import type { OwedWork } from "../../base/backlog.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { ListedWait } from "../../base/waits.ts";
@@ -13,6 +14,7 @@ import type { Task } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { undisguised } from "../../operations/disguises/volume-zero.ts";
 import { handOverVolumes } from "../../operations/drain.ts";
+import { volumeBacklog } from "../../volume/backlog.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { LaneContext } from "../../volume/lanes.ts";
 import type { TokenVerdict } from "../../volume/nbd/handshake.ts";
@@ -46,6 +48,7 @@ export type VolumeLaneCalls = {
   answer(call: VolumeCall): object;
   metrics(): Metric[];
   waits(): ListedWait[];
+  backlog(): OwedWork[];
   deleteLeftSnapshots(only: string | null): Task;
   /** Gives each volume that this node owns to another clean mirror, if it has one. */
   handOver(): Task;
@@ -99,6 +102,7 @@ export class VolumeLane {
       lost: (peer) => void (open().host.isOver || open().node.lost(peer)),
       answer: (call) => answerVolumeCall(open().node, call),
       waits: () => listVolumeWaits(open().node),
+      backlog: () => volumeBacklog(open().node),
       metrics: () => volumeMetrics(open().node),
       deleteLeftSnapshots: (only) =>
         deleteOrphanSnapshots(open().node, function* (hold, taker) {

@@ -9,6 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { VolumeAnswer } from "../../admin/answers.ts";
 import type { AnswerTo } from "../../admin/table.ts";
 import { type VolumeCall, volumeTimeoutMs } from "../../admin/volumes.ts";
+import type { OwedWork } from "../../base/backlog.ts";
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { ListedWait } from "../../base/waits.ts";
@@ -160,6 +161,11 @@ export class Volumes {
   /** Asks each worker what its requests wait for. */
   waits(): Future<ListedWait[]>[] {
     return Array.from(this.opened.values(), ({ pipe }) => pipe.call("waits"));
+  }
+
+  /** Asks each worker which background work its volumes owe. */
+  backlog(): Future<OwedWork[]>[] {
+    return Array.from(this.opened.values(), ({ pipe }) => pipe.call("backlog"));
   }
 
   /** Deletes the volume snapshots of the backups that `isLeft` reports as ended. `only` selects one backup's ID. */

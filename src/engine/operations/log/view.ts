@@ -21,6 +21,8 @@ export type NodeView = {
   readonly publishedSize: number | null;
   /** The size that the node reports as verified. The primary relies on its position file instead. */
   readonly verifiedSize: number | null;
+  /** The entries that the node has taken, and does not know to be signed. Unset if it has not said. */
+  readonly unsettledCount?: number | undefined;
   /** The damage in the node's log, if there is any. */
   readonly damage?: DamageView;
 };
@@ -90,6 +92,7 @@ export function mergeViewOf(answers: readonly StatusAnswer[]): MergeView {
       error: error && { code: error.code, message: error.message },
       publishedSize: value?.log?.publishedSize ?? null,
       verifiedSize: value?.log?.verifiedSize ?? null,
+      unsettledCount: value?.log?.unsettledCount,
       ...(damage && {
         damage: { detail: damage.detail, isRepairing: damage.isRepairing, repair: damage.repair },
       }),

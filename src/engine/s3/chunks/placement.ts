@@ -156,6 +156,12 @@ export class Placement {
     return this.downSinceMs.has(node);
   }
 
+  /** How long a store has been down, or 0. */
+  downMs(node: NodeId): number {
+    const nowMs = this.deps.monotonicMs();
+    return nowMs - (this.downSinceMs.get(node) ?? nowMs);
+  }
+
   /** Whether a node is down for another reason than a write that it had no room for. */
   isAway(node: NodeId): boolean {
     return this.isDown(node) && (this.silent.has(node) || !this.lowOnSpace.has(node));

@@ -17,7 +17,8 @@
  * commits nothing and sends nothing from here.
  */
 
-import { EngineError, withoutSubject } from "../../base/errors.ts";
+import type { OwedWork } from "../../base/backlog.ts";
+import { EngineError, unlessFailed, withoutSubject } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
@@ -31,6 +32,7 @@ import {
   ChunkCollector,
   type CollectOptions,
   type CollectReport,
+  type CollectSchedule,
   emptyGcReport,
 } from "../chunks/garbage/collector.ts";
 import { type ExpiryReport, runExpiry } from "../chunks/garbage/expiry.ts";
@@ -42,6 +44,7 @@ import { countNodeChunks, type HolderCensus } from "../chunks/repair/census.ts";
 import { MissingCopyCheck } from "../chunks/repair/check.ts";
 import { Converter } from "../chunks/repair/converter.ts";
 import { findLostObjects } from "../chunks/repair/lost.ts";
+import { owedRepairs } from "../chunks/repair/owed.ts";
 import { Rebalancer } from "../chunks/repair/rebalance.ts";
 import { newRepairReport, Repairer, type RepairReport } from "../chunks/repair/repair.ts";
 import { ChunkScrubber } from "../chunks/repair/scrubber.ts";
@@ -55,7 +58,7 @@ import { FEED_TURN_MS, FeedWorker } from "../feed/worker.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { isS3Used } from "../metadata/format.ts";
 import { nodesOf } from "../metadata/layout.ts";
-import { keyRow, rowKeys } from "../metadata/schema.ts";
+import { type ChunkId, keyRow, rowKeys } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
 import { rightsChangedBy } from "./rights-changes.ts";
 
@@ -74,6 +77,8 @@ const EARLY_GRACE_MS = 4_000;
 /** A restart forgets the holds of backups. Each renews its hold within this time, before which no round may date garbage. */
 const HOLDS_RENEWED_MS = 15_000;
 const EXPIRE_MS = 600_000;
+/** Postponed work is reported for this long, in which the frequent jobs have tried again. */
+const POSTPONED_MS = 10_000;
 
 type PeriodMs = number | (() => number);
 
@@ -98,6 +103,7 @@ export class S3Node {
   private leadsSinceMs = 0; // when this node started, or last saw that it was not the leader
   private startedMs = 0;
   private collectedMs = 0; // when the last periodic collection began
+  private postponed: { readonly why: string; readonly atMs: number } | null = null;
   private balancing: Future<void> | null = null; // the latest run of the rebalancer
   readonly repairer: Repairer;
   readonly check: MissingCopyCheck;
@@ -136,6 +142,25 @@ export class S3Node {
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
   get hasRefilled(): boolean {
     return (this.check.hasChecked && this.underReplicated.hasCaughtUp) || !this.deps.read(isS3Used);
+  }
+
+  /** The background work that this node owes. During a store sync it knows of none. */
+  backlog(): OwedWork[] {
+    const { deps, postponed } = this;
+    const owed =
+      unlessFailed(() => [
+        ...owedRepairs(this),
+        ...this.converter.owed(),
+        ...this.rebalancer.owed(),
+        ...this.owedCollections(),
+      ]) ?? [];
+    if (postponed === null || deps.monotonicMs() - postponed.atMs >= POSTPONED_MS) return owed;
+    const reason = `its last round was postponed: ${postponed.why}`;
+    return [{ job: "upkeep", subject: "S3", reason }, ...owed];
+  }
+
+  owedCollections(ids?: readonly ChunkId[]): OwedWork[] {
+    return this.collector.owed(this.collectSchedule(), ids);
   }
 
   /** Answers a `chunk.*` request. */
@@ -303,12 +328,16 @@ export class S3Node {
       if (deps.read(isS3Used) && deps.members().includes(deps.self)) yield* work();
     } catch (error) {
       // No quorum, a store sync, a full disk: the next period tries again.
-      if (!(error instanceof EngineError)) throw error;
-      deps.mark(
-        "table.work-postponed",
-        `postpones its upkeep: ${withoutSubject(deps.self, error.message)}`,
-      );
+      this.postpone(error);
     }
+  }
+
+  private postpone(error: unknown): void {
+    if (!(error instanceof EngineError)) throw error;
+    const { deps } = this;
+    const why = withoutSubject(deps.self, error.message);
+    this.postponed = { why, atMs: deps.monotonicMs() };
+    deps.mark("table.work-postponed", `postpones its upkeep: ${why}`);
   }
 
   /** The leader closes its S3 port once it has led for a while, as long as some follower serves. */
@@ -324,11 +353,7 @@ export class S3Node {
       if (withdraws) deps.mark("table.master-withdraws", "closes its S3 port");
       else deps.mark("table.serves-again", "opens its S3 port");
     } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      deps.mark(
-        "table.work-postponed",
-        `postpones its upkeep: ${withoutSubject(deps.self, error.message)}`,
-      );
+      this.postpone(error);
     }
   }
 
@@ -343,18 +368,23 @@ export class S3Node {
     return false;
   }
 
-  /** Runs a round of collection once in its period, or at once and with little grace if space is short. */
+  /** A round of collection runs once in its period, or at once and with little grace if space is short. */
+  private collectSchedule(): CollectSchedule & { readonly isEarly: boolean } {
+    const { gcGraceMs } = this.deps.settings;
+    const nowMs = this.deps.monotonicMs();
+    const isEarly = this.store.isShortOfSpace && nowMs - this.startedMs >= HOLDS_RENEWED_MS;
+    const periodMs = isEarly ? 0 : Math.min(COLLECT_MS, Math.max(gcGraceMs, FLOOR_MS));
+    const graceMs = isEarly ? Math.min(gcGraceMs, EARLY_GRACE_MS) : gcGraceMs;
+    return { isEarly, graceMs, periodMs, nextMs: Math.max(0, this.collectedMs + periodMs - nowMs) };
+  }
+
   private *collectIfDue(): Task {
-    const { deps, store } = this;
-    const { gcGraceMs } = deps.settings;
-    const nowMs = deps.monotonicMs();
-    const isEarly = store.isShortOfSpace && nowMs - this.startedMs >= HOLDS_RENEWED_MS;
+    const nowMs = this.deps.monotonicMs();
+    const { isEarly, graceMs, nextMs } = this.collectSchedule();
     // A deleted chunk is garbage on any node only once it is below its writer's floor.
     if (isEarly || this.placement.isAnyCrowded) yield* this.chunkIds.raiseFloor();
-    const periodMs = Math.min(COLLECT_MS, Math.max(gcGraceMs, FLOOR_MS));
-    if (!isEarly && nowMs - this.collectedMs < periodMs) return;
+    if (nextMs > 0) return;
     this.collectedMs = nowMs;
-    const graceMs = isEarly ? Math.min(gcGraceMs, EARLY_GRACE_MS) : gcGraceMs;
     yield* this.collect(emptyGcReport(), { graceMs, isDryRun: false }, "round");
   }
 

@@ -6,6 +6,7 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
+import { stepsAwaited } from "../../log/api/backlog.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { parseFailureDetail } from "../../log/merge/failure-text.ts";
 import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.ts";
@@ -235,12 +236,18 @@ export function explainLines(scenario: ScriptedLog, k: number): string[] {
     choice.missingCount === 0 || k > standings.length
       ? ""
       : ` To sign size ${currentSize}, ${pluralized(choice.missingCount, "more secondary", "more secondaries")} must verify it: ${missing.join(", ")}.`;
+  const storages = scenario.shape.storages.map((id) => ({
+    id,
+    unsettledCount: scenario.statusOf(id)?.unsettledCount ?? null,
+  }));
+  const { signedSize } = scenario;
+  const steps = stepsAwaited({ currentSize, signedSize, signableSize: choice.size, storages });
   return [
     [`currentsize ${currentSize} ${primary}`, ...positions, `backupquorum = ${k}`].join("     "),
     ...(choice.currentWhy === null ? [] : [choice.currentWhy]),
     ...worthless,
     `  effective  ${inForce}   ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
-    `signed ${scenario.signedSize ?? "nothing"}.${toSign}`,
+    `${[`signed ${signedSize ?? "nothing"}.`, ...steps].join(" ")}${toSign}`,
   ].map(shortenHashes);
 }
 

@@ -26,6 +26,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
   exposedFiles: [],
   openPorts: [],
   waiting: undefined,
+  backlog: undefined,
   hasTls: false,
   hasLogToken: false,
   allowsPlainNbd: false,

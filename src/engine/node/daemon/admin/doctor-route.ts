@@ -19,6 +19,7 @@ import { spaceOf } from "../../../store/os/file-system.ts";
 import type { S3Host } from "../../s3/host.ts";
 import { isNearlyFull } from "../../store/disk.ts";
 import { type ProbedPeer, probePeer } from "../peer-probe.ts";
+import type { LongWaits } from "./waiting-route.ts";
 
 /** The timeout for checking files, so that a stalled disk does not hold up the response. */
 const FILES_MS = 2_000;
@@ -31,7 +32,7 @@ export function doctorRoute(
   s3: Pick<S3Host, "accessFromSettings" | "providerProblems" | "consoleAt">,
   outlook: () => Promise<RestartChecks> = async () => NOT_KNOWN,
   logKind: () => SentJson<typeof machineSchema>["logKind"] = () => undefined,
-  longWaits: () => Promise<SentJson<typeof machineSchema>["waiting"]> = async () => [],
+  longWaits: () => Promise<LongWaits> = async () => ({ waiting: [], backlog: [] }),
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<ProbedPeer[]> | null = null;
@@ -76,7 +77,7 @@ export function doctorRoute(
       logKind: logKind(),
       access: await s3.accessFromSettings(),
       providers,
-      waiting,
+      ...waiting,
       ...(read.isDone ? read.result() : NOT_KNOWN),
       answeredMs: Date.now(),
     };

@@ -1,19 +1,22 @@
 /**
- * `GET /waiting` on the admin port (docs/reference/http-api.md): the requests that wait at this node, and
- * what for. It is derived from the services' queues when it is asked for.
+ * `GET /waiting` on the admin port (docs/reference/http-api.md): the requests and the background work that
+ * wait at this node, and what for. It is derived from the services' queues when it is asked for.
  */
 
-import type { waitSchema } from "../../../admin/answers.ts";
-import type { AnswerTo } from "../../../admin/table.ts";
+import type { machineSchema, owedSchema, waitSchema } from "../../../admin/answers.ts";
+import type { RouteResult } from "../../../admin/admin.ts";
+import { type OwedWork, obstacleText } from "../../../base/backlog.ts";
 import { lenientText } from "../../../base/bytes.ts";
 import type { SentJson } from "../../../base/shape.ts";
 import { LISTED_WAITS_MAX, type ListedWait, waitText } from "../../../base/waits.ts";
 import { REAL_CLOCK } from "../../../calls/task-deps.ts";
 import { waitAtMost } from "../../../host/host.ts";
-import { toPromise, whenAll } from "../../../host/task.ts";
+import { type Future, toPromise, whenAll } from "../../../host/task.ts";
+import { logBacklog } from "../../../log/api/backlog.ts";
 import type { DaemonState } from "../state.ts";
 
 type WaitRow = SentJson<typeof waitSchema>;
+export type LongWaits = Pick<SentJson<typeof machineSchema>, "waiting" | "backlog">;
 
 /** The timeout for the worker threads, so that one on a stalled disk does not hold up the answer. */
 const WORKERS_MS = 1_000;
@@ -22,23 +25,40 @@ const KEY_BYTES_MAX = 256;
 const LONG_MS = 1_000;
 const LONG_COUNT_MAX = 5;
 
-/** All the services' waits, the longest first. The list is partial if a worker thread has not answered. */
-async function gather(parts: DaemonState): Promise<{ waits: ListedWait[]; isPartial: boolean }> {
-  const { member, services, s3 } = parts;
-  const asked = parts.isClosing ? [] : [...s3.waits(), ...(services?.volumes.waits() ?? [])];
+type Gathered<T> = { readonly rows: T[]; readonly isPartial: boolean };
+
+/** Joins the lists of the worker threads. The result is partial if one has not answered. */
+async function fromWorkers<T>(asked: readonly Future<T[]>[]): Promise<Gathered<T>> {
   await toPromise(waitAtMost(REAL_CLOCK, WORKERS_MS, whenAll(asked)));
   const settled = await Promise.allSettled(asked.filter(({ isDone }) => isDone).map(toPromise));
   const answers = settled.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
-  const waits = [
-    ...(member?.replica.waits() ?? []),
-    ...(member?.log.waits() ?? []),
-    ...answers.flat(),
-  ];
-  return {
-    waits: waits.sort((a, b) => (b.waitedMs ?? 0) - (a.waitedMs ?? 0)),
-    isPartial: answers.length < asked.length,
-  };
+  return { rows: answers.flat(), isPartial: answers.length < asked.length };
 }
+
+/** All the services' waits, the longest first. */
+async function gatherWaits(parts: DaemonState): Promise<Gathered<ListedWait>> {
+  const { member, services, s3 } = parts;
+  const asked = parts.isClosing ? [] : [...s3.waits(), ...(services?.volumes.waits() ?? [])];
+  const { rows, isPartial } = await fromWorkers(asked);
+  const waits = [...(member?.replica.waits() ?? []), ...(member?.log.waits() ?? []), ...rows];
+  return { rows: waits.sort((a, b) => (b.waitedMs ?? 0) - (a.waitedMs ?? 0)), isPartial };
+}
+
+async function gatherBacklog(parts: DaemonState): Promise<Gathered<OwedWork>> {
+  const { member, services, s3 } = parts;
+  if (parts.isClosing) return { rows: [], isPartial: true };
+  const own = [...logBacklog(member?.log.status() ?? null), ...s3.owedWork()];
+  const { rows, isPartial } = await fromWorkers(services?.volumes.backlog() ?? []);
+  return { rows: [...own, ...rows], isPartial };
+}
+
+const owedRowOf = (work: OwedWork): SentJson<typeof owedSchema> => ({
+  job: work.job,
+  subject: work.subject,
+  leftMs: work.leftMs === undefined ? null : Math.round(work.leftMs),
+  isBlocked: work.isBlocked === true,
+  text: obstacleText(work),
+});
 
 const rowOf = ({ request, waitedMs, wait }: ListedWait): WaitRow => ({
   request,
@@ -49,24 +69,34 @@ const rowOf = ({ request, waitedMs, wait }: ListedWait): WaitRow => ({
   text: waitText(wait),
 });
 
-export async function listWaiting(parts: DaemonState): Promise<AnswerTo<"GET /waiting">> {
-  const { waits, isPartial } = await gather(parts);
+export async function listWaiting(parts: DaemonState): Promise<RouteResult<"GET /waiting">> {
+  const lists = await Promise.all([gatherWaits(parts), gatherBacklog(parts)]);
+  const [waits, backlog] = lists;
   return {
-    requests: waits.slice(0, LISTED_WAITS_MAX).map((each) => ({
+    requests: waits.rows.slice(0, LISTED_WAITS_MAX).map((each) => ({
       ...rowOf(each),
       key: each.key === undefined ? null : lenientText(each.key.subarray(0, KEY_BYTES_MAX)),
     })),
-    isPartial: isPartial || waits.length > LISTED_WAITS_MAX,
+    backlog: backlog.rows.slice(0, LISTED_WAITS_MAX).map(owedRowOf),
+    isPartial: lists.some(({ rows, isPartial }) => isPartial || rows.length > LISTED_WAITS_MAX),
   };
 }
 
-/** For each reason, the request that has waited longest, if that is long. A reader may see these rows. */
-export async function longWaits(parts: DaemonState): Promise<WaitRow[]> {
-  const { waits } = await gather(parts);
-  const long = waits.filter(({ waitedMs }) => (waitedMs ?? 0) >= LONG_MS);
-  const byReason = Map.groupBy(long, ({ wait }) => wait.reason);
-  return [...byReason.values()]
+const firstOfEach = <T>(rows: readonly T[], kindOf: (row: T) => string): T[] =>
+  [...Map.groupBy(rows, kindOf).values()]
     .flatMap((alike) => alike.slice(0, 1))
-    .slice(0, LONG_COUNT_MAX)
-    .map(rowOf);
+    .slice(0, LONG_COUNT_MAX);
+
+/**
+ * For each reason the request that has waited longest, if that is long, and for each job one piece of
+ * work that is blocked. A reader may see these rows.
+ */
+export async function longWaits(parts: DaemonState): Promise<LongWaits> {
+  const [waits, backlog] = await Promise.all([gatherWaits(parts), gatherBacklog(parts)]);
+  const long = waits.rows.filter(({ waitedMs }) => (waitedMs ?? 0) >= LONG_MS);
+  const blocked = backlog.rows.filter(({ isBlocked }) => isBlocked === true);
+  return {
+    waiting: firstOfEach(long, ({ wait }) => wait.reason).map(rowOf),
+    backlog: firstOfEach(blocked, ({ job }) => job).map(owedRowOf),
+  };
 }

@@ -10,8 +10,10 @@
  * become live. A sweep lists the disks, and finds what those two have missed.
  */
 
+import { type Obstacle, OWED_PER_JOB_MAX, type OwedWork } from "../../../base/backlog.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { invariant } from "../../../base/invariant.ts";
+import { roundedDuration } from "../../../base/text.ts";
 import { sleep } from "../../../host/host.ts";
 import { SavedCursor } from "../../../host/saved-cursor.ts";
 import type { Task } from "../../../host/task.ts";
@@ -49,10 +51,10 @@ const SWEEP_SLICE_MS = 1_000;
 
 /**
  * The state of this node's copy or shard of a chunk. It is `live` if the chunk's row lists this node, and
- * `pending` if a command could still make it so. The others are garbage: a `dead` chunk has no row and
+ * `pending` if a command could still make it so, or `unfenced` if only one of this node could. The others are garbage: a `dead` chunk has no row and
  * can never get one, and a `surplus` file is one that its chunk does not need.
  */
-export type ChunkState = "live" | "pending" | "dead" | "surplus";
+export type ChunkState = "live" | "pending" | "unfenced" | "dead" | "surplus";
 
 type Tally = { chunks: number; bytes: number };
 /** The chunks that a collection saw. Garbage is `waiting` in its grace period or a backup, `held` after a recovery. */
@@ -62,6 +64,13 @@ export type CollectOptions = {
   readonly graceMs: number;
   /** Counts what would be deleted, and deletes nothing. */
   readonly isDryRun: boolean;
+};
+
+/** When the periodic collections run: the next after `nextMs`, and then one in each period. */
+export type CollectSchedule = {
+  readonly graceMs: number;
+  readonly nextMs: number;
+  readonly periodMs: number;
 };
 
 export function emptyGcReport(): CollectReport {
@@ -104,6 +113,8 @@ export class ChunkCollector {
   private readonly saved: SavedCursor<CollectorRow>; // the state that survives a restart
   /** The stored chunks that are not live, each with the time when it was first seen as garbage, or null. */
   private readonly watched = new Map<ChunkId, number | null>();
+  /** The version at the start of the last whole pass, which has deleted or watched all garbage up to it. */
+  private passedVersion = 0;
   private diskChanges = 0; // `deps.diskChanges()` at the last round
   /** The running backups, by ID. Each keeps the chunks that became garbage from `sinceMs` on from being deleted. */
   private readonly holds = new Map<
@@ -152,9 +163,47 @@ export class ChunkCollector {
     }
     if (isFileListed(row, id, this.deps.self)) return "live";
     if (shardPlaceOf(id) === null && isUnderReplicated(row, COPY_COUNT)) return "pending";
-    if (!this.repairer.mayStillPlace(rows)) return "surplus";
-    this.wantsFence = true;
-    return "pending";
+    return this.repairer.mayStillPlace(rows) ? "unfenced" : "surplus";
+  }
+
+  /** Says what keeps these stored files from being deleted, or by default the first that it knows as garbage. */
+  owed(schedule: CollectSchedule, ids?: readonly ChunkId[]): OwedWork[] {
+    const queued = this.queue.peek(this.passedVersion);
+    const known = new Set([...this.watched.keys().take(PAGE_ROWS), ...queued.keys()]);
+    const owed = Iterator.from(ids ?? known).flatMap((id): OwedWork[] => {
+      const state = this.deps.read((rows) => this.stateOf(rows, id));
+      if (state === "live") return [];
+      const sinceMs = this.watched.get(id) ?? queued.get(id) ?? null;
+      const obstacle = this.obstacleOf(id, state, sinceMs, schedule);
+      return [{ job: "collection", subject: `chunk ${chunkName(chunkOfFile(id))}`, ...obstacle }];
+    });
+    return owed.take(OWED_PER_JOB_MAX).toArray();
+  }
+
+  private obstacleOf(
+    id: ChunkId,
+    state: ChunkState,
+    sinceMs: number | null,
+    { graceMs, nextMs, periodMs }: CollectSchedule,
+  ): Obstacle {
+    const grace = roundedDuration(graceMs);
+    const leftMs = nextMs + periodMs;
+    if (state === "pending" || state === "unfenced")
+      return {
+        reason: `a command could still list it; once a commit floor has ruled that out, a grace period of ${grace} begins`,
+        leftMs,
+      };
+    if (versionOf(bootOf(id)) < this.heldBelow())
+      return {
+        reason: "it is from before a recovery, whose hold is not released",
+        isBlocked: true,
+      };
+    const next = `the next collection, in ${roundedDuration(nextMs)}`;
+    if (sinceMs === null) return { reason: `a grace period of ${grace} begins at ${next}`, leftMs };
+    if (this.isDue(sinceMs, { graceMs })) return { reason: `it is due at ${next}`, leftMs };
+    if (!this.isDue(sinceMs, { graceMs: 0 })) return { reason: "a running backup holds it" };
+    const age = roundedDuration(this.deps.monotonicMs() - sinceMs);
+    return { reason: `it has been garbage for ${age}, and the grace period is ${grace}`, leftMs };
   }
 
   /** Adds the newly stored chunks to `watched`, unless the metadata already lists this node as their holder. */
@@ -183,13 +232,16 @@ export class ChunkCollector {
     this.wantsFence = false;
     if (!options.isDryRun) yield* this.discardDrafts();
     const { deps, repairer } = this;
+    const version = deps.read((rows) => rows.version);
     const collect = (ids: readonly ChunkId[]): Task<unknown> =>
       this.collectWatching(ids, report, options);
     yield* this.store.eachPage("", function* ({ ids }) {
       yield* repairer.lock.hold(collect(ids));
       yield* sleep(deps, 1, "collect");
     });
-    if (!options.isDryRun) this.saved.set({ stored: keptIn(report), held: { ...report.held } });
+    if (options.isDryRun) return;
+    this.passedVersion = version;
+    this.saved.set({ stored: keptIn(report), held: { ...report.held } });
   }
 
   /** Runs one periodic collection: a sweep if one is due, then the watched chunks, then the queue. */
@@ -318,7 +370,9 @@ export class ChunkCollector {
       const isHeld = versionOf(bootOf(id)) < heldBelow;
       // An empty file or a damaged row needs no grace period, since no download can be using it.
       const isDue = bytes === 0 || this.isDue(sinceMs, options);
-      const fate = state === "pending" ? state : isHeld ? "held" : isDue ? "deleted" : "waiting";
+      this.wantsFence ||= state === "unfenced";
+      const isPending = state === "pending" || state === "unfenced";
+      const fate = isPending ? "pending" : isHeld ? "held" : isDue ? "deleted" : "waiting";
       const isDeleted = fate === "deleted" && !options.isDryRun;
       if (isDeleted) doomed.push(id);
       if (bytes === 0) continue;
@@ -347,7 +401,7 @@ export class ChunkCollector {
     return hasRoom;
   }
 
-  private isDue(sinceMs: number, { graceMs }: CollectOptions): boolean {
+  private isDue(sinceMs: number, { graceMs }: Pick<CollectOptions, "graceMs">): boolean {
     this.endHolds();
     const isHeld = this.holds.values().some((hold) => hold.sinceMs <= sinceMs);
     return this.deps.monotonicMs() - sinceMs >= graceMs && !isHeld;

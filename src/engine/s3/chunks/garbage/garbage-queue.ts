@@ -8,11 +8,13 @@ import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
 import { erasableStamps, gcCursorOf, gcQueueStart } from "../../metadata/garbage.ts";
 import {
+  type ChunkId,
   type FreedFile,
   garbageRow,
   keyParts,
   prefixes,
   rowKeys,
+  stampOf,
   versionOf,
 } from "../../metadata/schema.ts";
 import { commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
@@ -40,6 +42,21 @@ export class GarbageQueue {
   /** Whether rows of the garbage queue were erased before this node read them. */
   get hasGap(): boolean {
     return this.deps.read((rows) => gcCursorOf(rows, this.deps.self) < gcQueueStart(rows));
+  }
+
+  /** The first of this node's files in the rows after a version, each with the start of its grace period or null. */
+  peek(afterVersion: number): Map<ChunkId, number | null> {
+    const { deps } = this;
+    const page = deps.read((rows) => {
+      const from = Math.max(gcCursorOf(rows, deps.self), stampOf(afterVersion + 1, 0) ?? 0);
+      return rows.page(prefixes.garbage, rowKeys.garbage(from), PAGE_ROWS, PAGE_BYTES);
+    });
+    return new Map(
+      page.flatMap(({ key, value }) => {
+        const sinceMs = this.roundOf(keyParts.number(key))?.atMs ?? null;
+        return this.ownFilesIn(value).map(({ id }) => [id, sinceMs] as const);
+      }),
+    );
   }
 
   /** Passes the queued chunks to `collect`. The cursor stops at the first chunk that `collect` returns. */
@@ -70,12 +87,19 @@ export class GarbageQueue {
   }
 
   private ownIn(stamp: number, value: Uint8Array): QueuedGarbage[] {
-    const round = this.rounds.find(({ version }) => version >= versionOf(stamp));
+    const round = this.roundOf(stamp);
     invariant(round !== undefined, "a round reads no row that is newer than its start");
+    return this.ownFilesIn(value).map((chunk) => ({ ...chunk, stamp, sinceMs: round.atMs }));
+  }
+
+  private roundOf(stamp: number): { readonly atMs: number } | undefined {
+    return this.rounds.find(({ version }) => version >= versionOf(stamp));
+  }
+
+  private ownFilesIn(value: Uint8Array): FreedFile[] {
     return garbageRow
       .decode(value)
-      .chunks.filter(({ holders }) => holders.includes(this.deps.self))
-      .map((chunk) => ({ ...chunk, stamp, sinceMs: round.atMs }));
+      .chunks.filter(({ holders }) => holders.includes(this.deps.self));
   }
 
   /** Makes the deletions durable, and commits this node's queue position, which erases rows that all have read. */

@@ -4,10 +4,12 @@
  * does but at a limited rate, and the command that lists the last one frees the old files. While a member is
  * short of space, all nodes keep to the same first few chunks, and the leader undoes what cannot be finished.
  */
+import { nodesAre, type OwedWork } from "../../../base/backlog.ts";
 import type { NodeId } from "../../../base/ids.ts";
+import { pluralized, sizeText } from "../../../base/text.ts";
 import { sleep } from "../../../host/host.ts";
 import { forEachTask, type Task } from "../../../host/task.ts";
-import { codingIn } from "../../metadata/chunk-table.ts";
+import { codingIn, codingTotalsIn } from "../../metadata/chunk-table.ts";
 import { SPREADS_FORMAT, s3FormatOf } from "../../metadata/format.ts";
 import {
   type Form,
@@ -94,6 +96,33 @@ export class Converter {
     const { deps, placement } = this.parts;
     if (!this.isStuck || deps.settings.rebalanceBytesPerSecond === 0) return this.obstacle;
     return deps.members().some((node) => placement.isAway(node)) ? "down" : "space";
+  }
+
+  owed(): OwedWork[] {
+    const { deps, placement } = this.parts;
+    const job = "conversion";
+    if (deps.read(codingIn) === null) return [];
+    const { count } = deps.read(codingTotalsIn).unconverted;
+    if (count === 0) {
+      const reason = "the leader has yet to mark those whose wanted form has changed";
+      const isDue = deps.read((rows) => isReviewDue(rows) && rows.first(prefixes.chunk) !== null);
+      return isDue ? [{ job, subject: "the chunks", reason }] : [];
+    }
+    const { rebalanceBytesPerSecond: rate, goneAfterMs } = deps.settings;
+    const away = deps.members().filter((node) => placement.isAway(node));
+    const awaited = away.filter((node) => !placement.isGone(node));
+    const { pause } = this;
+    const reason = {
+      going: `each member builds its files, at up to ${sizeText(rate)} a second`,
+      rate: "the rate for background moves is 0",
+      down: `it needs every member that is not gone, and ${nodesAre(away, "down")}`,
+      space: "too few members have room for the new files",
+    }[pause ?? "going"];
+    const leftMs = Math.max(...awaited.map((node) => goneAfterMs - placement.downMs(node)));
+    const timer = pause === "down" && awaited.length > 0 ? { leftMs } : {};
+    return [
+      { job, subject: pluralized(count, "chunk"), reason, isBlocked: pause !== null, ...timer },
+    ];
   }
 
   /** A member that is gone holds up nothing, since the forms then follow the others. */

@@ -4,6 +4,7 @@
  * A chunk moves as a repair copies it: the new copy is durable before it is listed in the place of an
  * old one.
  */
+import { nodesAre, type OwedWork } from "../../../base/backlog.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { hasZones, topologyOf, zoneCount } from "../../../base/zones.ts";
@@ -75,6 +76,18 @@ export class Rebalancer {
     return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
   }
 
+  owed(): OwedWork[] {
+    const { deps, placement } = this.parts;
+    const { layout, pass } = this.saved.value;
+    const isDue = pass !== null || layout !== this.layout();
+    if (!isDue || placement.staying().length <= COPY_COUNT) return [];
+    if (deps.read((rows) => rows.first(prefixes.chunk)) === null) return [];
+    const { obstacle } = this;
+    if (obstacle === null && pass === null) return [];
+    const reason = obstacle ?? "it is taking them over, at the rate for background moves";
+    return [{ job: "rebalancing", subject: "its share of the chunks", reason }];
+  }
+
   *balanceSoon(): Task {
     yield* this.saved.save({ layout: "" });
   }
@@ -131,9 +144,19 @@ export class Rebalancer {
     return changeDigest([this.parts.placement.staying(), this.parts.deps.places()]);
   }
 
-  private mayMove(): boolean {
+  /** Why no chunk may move to this node now, or null. */
+  private get obstacle(): string | null {
     const { deps, placement, store } = this.parts;
-    return deps.settings.rebalanceBytesPerSecond > 0 && placement.isSettled && store.isRoomy;
+    if (deps.settings.rebalanceBytesPerSecond === 0) return "the rate for background moves is 0";
+    if (placement.isSettled) return store.isRoomy ? null : "it is low on space";
+    const away = deps.members().filter((node) => placement.isAway(node));
+    return away.length === 0
+      ? "it is the dedicated leader"
+      : `chunks move only while every member answers, and ${nodesAre(away, "down")}`;
+  }
+
+  private mayMove(): boolean {
+    return this.obstacle === null;
   }
 
   /** Moves to this node the chunks that belong on it. Throws UNAVAILABLE if none may move; the pass resumes later. */

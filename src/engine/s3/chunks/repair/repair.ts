@@ -78,6 +78,9 @@ type Failure = {
   /** Whether the chunk's row may list this node for the file. Otherwise the file would have been a further one. */
   readonly isListed: boolean;
   readonly triedMs: number;
+  /** The attempts of this process, and the error of the last. */
+  readonly tryCount: number;
+  readonly why: string;
 };
 /** Marks a new copy as replacing a holder: `lacking`, which lacks its copy or room, or else a misplaced holder. */
 type Move = { readonly lacking?: NodeId | undefined };
@@ -99,6 +102,8 @@ export class Repairer {
   /** Held for a batch of conversions or moves and the pause after it, so that they share one rate. */
   readonly pace = new TaskMutex();
   readonly widening: WideningGate;
+  /** Copies that this node should have and could not make. `retryFailures` takes them in turn. */
+  readonly unrestored = new Map<ChunkId, Failure>();
   /** Called when a reader or the scrubber finds a copy missing that this node did not know to be missing. */
   onMissing: (chunk: Chunk) => void = () => {};
   private readonly deps: S3Deps;
@@ -106,8 +111,6 @@ export class Repairer {
   private readonly chunkIds: ChunkIdAllocator;
   private readonly store: ChunkStore;
   private readonly mover: Parts["mover"];
-  /** Copies that this node should have and could not make. `retryFailures` takes them in turn. */
-  private readonly unrestored = new Map<ChunkId, Failure>();
   /** The chunks of which another node has built the shard that this one meant to. */
   private readonly contested = new Set<ChunkId>();
   private hasOverflowed = false; // a failure did not fit into `unrestored`
@@ -157,8 +160,8 @@ export class Repairer {
 
   /** Loads the failed copies that earlier processes have marked on disk. */
   *loadFailures(): Task {
-    for (const id of yield* this.store.lane.call("markedDamaged"))
-      this.unrestored.set(id, { isLost: false, isListed: true, triedMs: -RETRY_MS });
+    const untried = { isLost: false, isListed: true, triedMs: -RETRY_MS, tryCount: 0, why: "" };
+    for (const id of yield* this.store.lane.call("markedDamaged")) this.unrestored.set(id, untried);
     this.hasOverflowed ||= this.unrestored.size >= UNRESTORED_MAX;
   }
 
@@ -382,7 +385,7 @@ export class Repairer {
       if (!(error instanceof EngineError)) throw error;
       report.failed++;
       if (error.code === "CHUNK_FULL") this.askStandIn(file);
-      if (move === null) yield* this.remember(file, error.code === "CHUNK_UNREADABLE");
+      if (move === null) yield* this.remember(file, error);
       this.deps.mark("table.repair-failed", error.message);
     }
   }
@@ -404,7 +407,7 @@ export class Repairer {
     durable.push(file);
   }
 
-  private *remember(file: FileOfRow, isLost: boolean): Task {
+  private *remember(file: FileOfRow, error: EngineError): Task {
     const { id, chunk } = file;
     const isNew = !this.unrestored.has(id);
     if (isNew && this.unrestored.size >= UNRESTORED_MAX) {
@@ -412,9 +415,11 @@ export class Repairer {
       return;
     }
     this.unrestored.set(id, {
-      isLost,
+      isLost: error.code === "CHUNK_UNREADABLE",
       isListed: this.isOwn(file),
       triedMs: this.deps.monotonicMs(),
+      tryCount: (this.unrestored.get(id)?.tryCount ?? 0) + 1,
+      why: error.message,
     });
     // An under-replicated chunk needs no marker file, since the metadata records it across restarts.
     const isRecorded = (rows: S3Rows): boolean =>

@@ -43,7 +43,7 @@ export class WideningGate {
     return true;
   }
 
-  private hasRoom(chunk: Chunk, form: Form): boolean {
+  hasRoom(chunk: Chunk, form: Form): boolean {
     const { deps, placement, store } = this.parts;
     const members = deps.members();
     const workingCount = Math.max(1, members.filter((node) => placement.counts(node)).length);
