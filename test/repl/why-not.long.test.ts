@@ -1,4 +1,4 @@
-/** `why not` is checked by experiment: its time or its lines make the job happen, and `waiting` knows of it. */
+/** `why not` is checked by experiment: its time or its lines make the job happen. */
 
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
@@ -73,7 +73,7 @@ test.each(WORLDS)(
         helpedCount += Number(text.includes("time alone does not help"));
       }
     });
-    fc.assert(property, { numRuns: 12, endOnFailure: true });
+    fc.assert(property, { numRuns: start.includes("world node") ? 6 : 12, endOnFailure: true });
     expect(timedCount + helpedCount).toBeGreaterThan(2);
   },
   240_000,

@@ -20,6 +20,8 @@ export type Outcome = {
   readonly isReached: boolean;
   readonly lines: readonly string[];
   readonly afterMs: number;
+  /** Whether the lines alone do it, without a further event. */
+  readonly isAtOnce?: true;
 };
 
 /** The lines that end the faults of a world. */
@@ -83,6 +85,7 @@ export class Forecast {
     const { world, open } = stage.sim;
     for (const call of lines.flatMap((line) => parseCalls(line))) stage.perform(call, this.stops);
     const holds = open.condition(this.condition);
+    if (holds()) return { isReached: true, lines, afterMs: 0, isAtOnce: true };
     const startMs = world.nowMs;
     world.trace.recording = false;
     let isReached = false;

@@ -103,8 +103,8 @@ function verdictLines(
 }
 
 /** The lines of an outcome, and the `run` that follows them. Its limit leaves a margin of a second. */
-function linesOf({ lines, afterMs }: Outcome, condition: string): string[] {
-  if (afterMs === 0 && lines.length > 0) return [...lines];
+function linesOf({ lines, afterMs, isAtOnce }: Outcome, condition: string): string[] {
+  if (isAtOnce === true) return [...lines];
   const unitMs = afterMs > LONG_MS ? 60_000 : 1_000;
   const limit = formatDuration(Math.ceil((afterMs + 1_000) / unitMs) * unitMs);
   return [...lines, `run ${limit} ${printCalls([[{ key: "until", value: condition }]])}`];
