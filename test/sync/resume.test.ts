@@ -5,6 +5,8 @@
  */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
+import { applyBatch } from "../../src/engine/store/memory.ts";
+import { syncRows } from "../../src/engine/sync/records.ts";
 import { MIB, SYNC_TIMING } from "../../src/engine/sync/state.ts";
 import { SyncCluster } from "./sync-cluster.ts";
 
@@ -240,4 +242,26 @@ test("a version that does not follow what was copied is of another history, and 
   expect(
     [...processes.values()].flatMap(({ end }) => (end?.kind === "halted" ? [end.code] : [])),
   ).toEqual(["PAXOS_FORK"]);
+});
+
+test("an interrupted copy of an empty store starts over once the first versions are trimmed", () => {
+  const cluster = new SyncCluster();
+  cluster.begin({ behind: 0 });
+  const [transfer, none] = [new Uint8Array(8), new Uint8Array(32)];
+  const rows = [
+    syncRows.putFlag({ provider: nodeId("b"), transfer, isForced: false, isCleared: true }),
+    syncRows.putCursor({
+      ...{ transfer, oldest: 0, oldestHash: none, version: 0, position: 0, positionHash: none },
+      ...{ cursor: null, number: 1, digest: none, isDelta: false },
+    }),
+  ];
+  cluster.world.changeDisk(nodeId("c"), (disk) => ({
+    ...disk,
+    dbs: { ...disk.dbs, local: applyBatch(disk.dbs.local, rows, 0) },
+  }));
+  cluster.start("c");
+  expect([cluster.runUntil(cluster.isWhole, 120_000), cluster.world.violations]).toEqual([
+    true,
+    [],
+  ]);
 });

@@ -79,6 +79,8 @@ export function onSyncReq(
     body.resume !== null &&
     oldest !== null &&
     isHere(ctx, oldest, body.resume.oldestHash) &&
+    // Every store has the hash of version 0, also after the versions that follow it are trimmed.
+    own.first <= oldest + 1 &&
     own.last >= body.resume.version;
   if (body.resume !== null && !resumes)
     mark(
