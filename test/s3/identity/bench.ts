@@ -1,6 +1,7 @@
 /** An S3 gateway on the leader's rows, without a node: requests are signed by `aws4` and answered in this process. */
 import { Future, immediateTask, toPromise } from "../../../src/engine/host/task.ts";
 import { AclDefaults } from "../../../src/engine/s3/api/access/acl-defaults.ts";
+import type { AccessRefusal } from "../../../src/engine/s3/api/auth/access-lines.ts";
 import { S3Gateway } from "../../../src/engine/s3/api/gateway.ts";
 import { applyDeclaration, declarationIn } from "../../../src/engine/s3/identity/declaration.ts";
 import { editIdentities } from "../../../src/engine/s3/identity/edit.ts";
@@ -28,6 +29,8 @@ export class Bench {
   aheadMs = 0;
   minio: object | undefined;
   signIn: object | undefined;
+  /** Why the last request was denied access. */
+  denial: AccessRefusal | null = null;
   acls = new AclDefaults({ areOn: false, isServer: false, onClosed() {} });
   /** The lines about access that the node has logged. */
   readonly lines = [];
@@ -142,26 +145,38 @@ export class Bench {
       },
     });
     const pieces = body.length > 0 ? [Buffer.from(body)] : [];
+    this.denial = null;
     const answer = await toPromise(
-      gateway.answer({
-        ...{
-          method,
-          target: path,
-          address: "127.0.0.1",
-          isSecure: false,
-          lane: null,
-          port,
+      gateway.answer(
+        {
+          ...{
+            method,
+            target: path,
+            address: "127.0.0.1",
+            isSecure: false,
+            lane: null,
+            port,
+          },
+          headers: new Map(
+            Object.entries({ host, "content-length": String(body.length), ...headers }),
+          ),
+          isGone: () => false,
+          read: () => immediateTask(() => pieces.pop() ?? null),
         },
-        headers: new Map(
-          Object.entries({ host, "content-length": String(body.length), ...headers }),
-        ),
-        isGone: () => false,
-        read: () => immediateTask(() => pieces.pop() ?? null),
-      }),
+        (why) => {
+          this.denial = why;
+        },
+      ),
     );
     const text = String(answer.body ?? "");
     const code = /<Code>(\w+)<|"Code":"(\w+)"/.exec(text)?.slice(1).join("") ?? "ok";
-    return { status: answer.status, headers: answer.headers, body: answer.body, text, code };
+    return {
+      status: answer.status,
+      headers: answer.headers,
+      body: answer.body,
+      text,
+      code,
+    };
   }
 
   send(keys: Keys, method: string, path: string, more: Partial<Unsigned> = {}) {

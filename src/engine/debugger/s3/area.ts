@@ -31,7 +31,14 @@ import { markNames } from "../topics/mark-names.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../verbs/area.ts";
 import { accessVerbs, signerIn } from "./access-verbs.ts";
 import { chunkLines, classIn, codingLines, damageFile, erasureVerbs } from "./erasure-verbs.ts";
-import { awaitOutcomes, bucketNamed, request, requestLine, withTrace } from "./requests.ts";
+import {
+  awaitOutcomes,
+  bucketNamed,
+  noteLines,
+  request,
+  requestLine,
+  withTrace,
+} from "./requests.ts";
 
 export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_024 * 1_024;
@@ -355,7 +362,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     run: ({ clients }, words) => {
       const lines = clients.requests
         .slice(-Number(words.next(/^[1-9]\d{0,3}$/) ?? 1))
-        .map(requestLine);
+        .flatMap((each) => [requestLine(each), ...noteLines(each)]);
       return lines.length === 0 ? ["no requests yet"] : lines;
     },
   },

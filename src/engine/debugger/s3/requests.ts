@@ -4,14 +4,21 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BUCKET } from "../../sim/s3/cluster.ts";
-import { failureCodeOf, outcomeText, type SimS3Request } from "../../sim/s3/replies.ts";
+import { failureCodeOf, noteOf, outcomeText, type SimS3Request } from "../../sim/s3/replies.ts";
 import type { S3Sim } from "../../sim/s3/simulation.ts";
 import { withFoldedTrace } from "../../sim/world/fold.ts";
 import { delayText } from "../../sim/world/trace.ts";
+import { noteLine } from "../grammar/grammar.ts";
 import { nodeAmong, type VerbArgs } from "../grammar/words.ts";
 
 export const requestLine = (request: SimS3Request): string =>
   `${request.text}: ${outcomeText(request) ?? "waiting"}`;
+
+/** The note that says why a request was denied access, if it was. */
+export function noteLines(request: SimS3Request): string[] {
+  const note = noteOf(request);
+  return note === null ? [] : [noteLine(note)];
+}
 
 /** Runs `act` and puts its trace before its output: every line with `trace on`, otherwise only S3's marks. */
 export function withTrace(sim: S3Sim, act: () => readonly string[]): string[] {
@@ -31,9 +38,10 @@ export function awaitOutcomes(
   const ended = (each: SimS3Request): string =>
     `${trace.report(failureCodeOf(each), requestLine(each))}${took()}`;
   if (!isStarted) sim.wait(requests);
-  return requests.map((each) => {
-    if (!isStarted || outcomeText(each) !== null) return ended(each);
-    trace.started.push(() => (outcomeText(each) === null ? null : ended(each)));
+  return requests.flatMap((each) => {
+    const lines = (): string[] => [ended(each), ...noteLines(each)];
+    if (!isStarted || outcomeText(each) !== null) return lines();
+    trace.started.push(() => (outcomeText(each) === null ? null : lines().join("\n")));
     return requestLine(each);
   });
 }

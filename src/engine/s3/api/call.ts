@@ -27,6 +27,7 @@ import {
 import { UNSIGNED_PAYLOAD } from "../protocol/sigv4.ts";
 import type { S3Node } from "../service/node.ts";
 import type { AclDefaults } from "./access/acl-defaults.ts";
+import type { RefusedAction } from "./access/decision.ts";
 import { findKey } from "./auth/find-key.ts";
 import { Payload } from "./body/payload.ts";
 import { parseXml, type XmlElement } from "./body/xml.ts";
@@ -142,6 +143,8 @@ export class S3Call {
   namedKey: { readonly shown: string; readonly fault?: string } | null = null;
   /** What the log says of a refused sign-in: the role that it names, and whose token it has, once that is verified. */
   applicant: { issuer?: string; subject?: string; role?: string } | null = null;
+  /** What the evaluator has last refused. Some refusals only leave a part out of the response. */
+  lastRefused: RefusedAction | null = null;
   found: Bucket | null = null;
   /** The time that a majority of nodes agreed on for this request. Null unless a policy or an expiry needed it. */
   agreedMs: number | null = null;
@@ -152,6 +155,8 @@ export class S3Call {
   /** The row that this request's commands need to be unchanged, if it is conditional on a setting. */
   guard: RowGuard | undefined;
   private readonly path: string;
+  /** The store version of the leader's last result. */
+  private leaderVersion: number | null = null;
   private supposedRows: S3Rows | null = null;
 
   constructor(
@@ -276,9 +281,15 @@ export class S3Call {
     throw new S3Error("InvalidAccessKeyId", undefined, { fields: { AWSAccessKeyId: accessKey } });
   }
 
+  /** The error for a code with which the leader has refused the last command, or one of its items. */
+  leaderRefusal(code: string): S3Error {
+    return Object.assign(leaderError(code), { leaderVersion: this.leaderVersion });
+  }
+
   /** Throws if the leader refused the command. */
   checked(done: CommitResult): CommitResult {
-    if (done.error !== "") throw leaderError(done.error);
+    this.leaderVersion = versionOf(done.stamp);
+    if (done.error !== "") throw this.leaderRefusal(done.error);
     this.responseHeaders["x-cairn-version"] = String(versionOf(done.stamp));
     if (done.versionId !== "") this.responseHeaders["x-amz-version-id"] = done.versionId;
     return done;

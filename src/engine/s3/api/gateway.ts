@@ -19,7 +19,7 @@ import {
   type S3Response,
 } from "../protocol/request.ts";
 import type { S3Node } from "../service/node.ts";
-import { logRefusal } from "./auth/access-lines.ts";
+import { type AccessRefusal, explainRefusal, logRefusal } from "./auth/access-lines.ts";
 import { XML_DECLARATION } from "./body/xml.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
 import { findBucket, REAL_SIZES, type S3Services } from "./call.ts";
@@ -80,8 +80,14 @@ export class S3Gateway {
     };
   }
 
-  /** Answers a request, and never throws. Returns null if the request must be repeated on a worker thread. */
-  *answer(request: S3Request): Task<S3Response | null> {
+  /**
+   * Answers a request, and never throws. Returns null if the request must be repeated on a worker thread.
+   * `onRefusal` learns why access was denied, which the response does not say.
+   */
+  *answer(
+    request: S3Request,
+    onRefusal?: (why: AccessRefusal | null) => void,
+  ): Task<S3Response | null> {
     const { gate, options } = this;
     const id = `${options.name}-${++this.requestCount}`;
     const visit: Visit = { request, id, operation: "None", call: null, headers: null };
@@ -97,7 +103,10 @@ export class S3Gateway {
       if (thrown instanceof LaneNeeded) return null;
       const error = asS3Error(thrown);
       if (error === null) options.onBug(thrown);
-      else if (visit.call !== null) logRefusal(visit.call, visit.operation, error);
+      else if (visit.call !== null) {
+        logRefusal(visit.call, visit.operation, error);
+        onRefusal?.(explainRefusal(visit.call, error));
+      }
       response = entry.refusal(error ?? new S3Error("InternalError"), id, visit.call);
     }
     const counted = `${visit.operation} ${response.status}`;

@@ -116,6 +116,8 @@ export class S3Error extends Error {
   readonly code: S3Code;
   readonly status: number;
   readonly extras: Extras;
+  /** The store version that the leader has judged, if it was the leader that refused. No client is told. */
+  leaderVersion: number | null = null;
 
   constructor(code: S3Code, message: string = CODES[code][1], extras: Extras = {}) {
     super(message);

@@ -27,6 +27,7 @@ import { simHostOf } from "./node.ts";
 import {
   CONNECTION_REFUSED,
   commitReply,
+  denialNote,
   errorToReply,
   failedReply,
   outcomeText,
@@ -365,7 +366,9 @@ export class S3Clients {
       this.broken(`S-own ${self} answered before its replica had the write`);
     const reply = read?.(response);
     if (reply !== undefined) return reply;
-    return response.error === null ? String(response.status) : refusalReply(host, response);
+    if (response.error === null) return String(response.status);
+    const { denial } = response;
+    return { ...refusalReply(host, response), ...(denial && { note: denialNote(self, denial) }) };
   }
 
   private pathOf(key: string): string {

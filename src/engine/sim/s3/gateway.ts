@@ -12,6 +12,7 @@ import type { Health } from "../../http/health.ts";
 import { pendingStep } from "../../operations/missing.ts";
 import type { LargeRead } from "../../paxos/services/large-read.ts";
 import { AclDefaults } from "../../s3/api/access/acl-defaults.ts";
+import type { AccessRefusal } from "../../s3/api/auth/access-lines.ts";
 import { parseListInWorker } from "../../s3/api/body/long-lists.ts";
 import { Download } from "../../s3/api/data/download.ts";
 import type { DataPath } from "../../s3/api/data/intake.ts";
@@ -69,6 +70,8 @@ export type ReceivedResponse = ResponseHead & {
   readonly isReset: boolean;
   /** The chunk that a worker thread was given for the request's body. */
   readonly chunkId: ChunkId | null;
+  /** Why the gateway denied access. It is no part of the response. */
+  readonly denial: AccessRefusal | null;
 };
 
 export class SimGateway {
@@ -128,7 +131,7 @@ export class SimGateway {
   *answer(sent: SentRequest): Task<ReceivedResponse> {
     const { host, lanePath } = this;
     const client = new Connection(host, sent);
-    const response = yield* this.real.answer({
+    const request: S3Request = {
       method: sent.method,
       target: sent.target,
       headers: new Map(Object.entries(sent.headers)),
@@ -147,6 +150,9 @@ export class SimGateway {
         download: (_head, plan, ended) =>
           host.inLane(client.openDownload(new Download(lanePath, this.downloads, plan), ended)),
       },
+    };
+    const response = yield* this.real.answer(request, (why) => {
+      client.denial = why;
     });
     invariant(response !== null, "a request that has a lane gets its response");
     const { body = "" } = response;
@@ -182,6 +188,7 @@ class Connection implements UploadClient {
   readonly unreadBytes = 0;
   readonly isAwaited = false;
   chunkId: ChunkId | null = null;
+  denial: AccessRefusal | null = null;
   private readonly host: GatewayHost;
   private readonly sent: SentRequest;
   private readonly leavesMs: number;
@@ -245,7 +252,8 @@ class Connection implements UploadClient {
     this.pieces.push(body);
     const isReset = !(yield* this.takeDownload());
     const { status, headers } = this.earlyHead ?? head;
-    return { status, headers, body: joinBytes(this.pieces), isReset, chunkId: this.chunkId };
+    const { chunkId, denial } = this;
+    return { status, headers, body: joinBytes(this.pieces), isReset, chunkId, denial };
   }
 
   /** Returns whether all of the download, if there is one, has arrived. */

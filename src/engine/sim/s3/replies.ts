@@ -5,6 +5,10 @@
 
 import { type EngineError, type ErrorCode, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { escapeLine } from "../../base/text.ts";
+import { type RefusedAction, ruleOf } from "../../s3/api/access/decision.ts";
+import type { AccessRefusal } from "../../s3/api/auth/access-lines.ts";
+import { reasonText } from "../../s3/api/survey/answer.ts";
 import type { CommitResult } from "../../s3/metadata/service.ts";
 import { CAUSE_HEADER, leaderError } from "../../s3/protocol/errors.ts";
 import type { ResponseHead } from "../../s3/protocol/plans.ts";
@@ -12,7 +16,9 @@ import type { ClientCall } from "../world/process.ts";
 import type { VerbFailure } from "../world/trace.ts";
 
 /** A response: plain text for a success, or else a failure. */
-export type S3Reply = string | (VerbFailure & { readonly isLagging?: true });
+export type S3Reply = string | S3Failure;
+/** `note` says why access was denied, which a real client is not told. */
+type S3Failure = VerbFailure & { readonly isLagging?: true; readonly note?: string };
 
 /** A request. It has an outcome once it is answered, and never if its node dies first. */
 export type SimS3Request = {
@@ -63,6 +69,27 @@ export function refusalReply(
   return failedReply(errorCodeOf(cause), `${status} ${cause}`);
 }
 
+/** Says who denied access to a request at `gateway`, as of which version, and by which rule. */
+export function denialNote(gateway: NodeId, denial: AccessRefusal): string {
+  const { key, refused, reason, isByLeader, version } = denial;
+  const caller = key === null ? "a stranger" : `the key ${key}`;
+  const what = refused === null ? caller : `${refused.action} to ${caller}`;
+  const when = version === null ? "" : ` as of store version ${version}`;
+  const who = isByLeader ? `${gateway} asked the leader, which` : gateway;
+  return escapeLine(
+    `${who} refused ${what}${when}: ${refused === null ? reason : ruleText(refused)}`,
+  );
+}
+
+function ruleText({ resource, decision }: RefusedAction): string {
+  const isMissing = decision.isOfMissingObject === true;
+  const where = isMissing ? "that listing" : resource || "it";
+  const text = reasonText({ verdict: "refused", where, rule: ruleOf(decision) });
+  return isMissing
+    ? `${resource} does not exist, which only those who may list it are told, and ${text}`
+    : text;
+}
+
 export function errorToReply({ code, row, message }: EngineError): VerbFailure {
   const status = code === "CHUNK_FULL" ? 507 : row.exit === 6 ? 503 : 500;
   return failedReply(code, code === "S3_AUDIT" ? `fails: ${message}` : `${status} ${code}`);
@@ -73,6 +100,10 @@ export function outcomeText({ call, outcome }: SimS3Request): string | null {
   if (outcome === null) return call?.state === "lost" ? "connection lost" : null;
   return typeof outcome === "string" ? outcome : outcome.message;
 }
+
+/** Why a request was denied access, or null if it was not. */
+export const noteOf = ({ outcome }: SimS3Request): string | null =>
+  typeof outcome === "string" ? null : (outcome?.note ?? null);
 
 /** A request's error code, or null if it succeeded. */
 export const failureCodeOf = ({ outcome }: SimS3Request): ErrorCode | null =>

@@ -56,7 +56,7 @@ export class Trace {
   /** How often each mark was hit. */
   readonly marks = new Map<string, number>();
   readonly causes: CausalLog;
-  /** Pollers for the requests sent with `start`. Each returns its answer, or null while it is pending. */
+  /** Pollers for the requests sent with `start`. Each returns its answer with any notes on further lines, or null while it is pending. */
   started: (() => string | null)[] = [];
   readonly requests = new OpenRequests();
   /** The first failure during the present verb: its own, or that of a request which was started earlier. */
@@ -103,8 +103,9 @@ export class Trace {
   recordAnswers(): void {
     if (this.started.length === 0) return;
     this.started = this.started.filter((answer) => {
-      const text = answer();
+      const [text = null, ...notes] = answer()?.split("\n") ?? [];
       if (text !== null) this.say(`client: ${text}`, "answer");
+      for (const note of notes) this.say(note, "answer");
       this.onStarted?.(answer, text);
       return text === null;
     });

@@ -7,9 +7,15 @@ import { type AccountAction, type Action, REQUIRED_RIGHT } from "../../policy/ac
 import { grantsAllow, PRESET_KEY_NAME } from "../../policy/keys.ts";
 import { aclIn, asksForAcls, OWNERSHIP_HEADER } from "../../policy/settings.ts";
 import type { Policy } from "../../policy/statement.ts";
-import { S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
 import { flagIn, LOCK_ENABLED_HEADER } from "../lock/headers.ts";
+import {
+  type Decision,
+  DeniedByRule,
+  NOTHING_ALLOWS,
+  OUTSIDE_INLINE,
+  type RefusedAction,
+} from "./decision.ts";
 import { type Effect, PolicyJudge } from "./judge.ts";
 
 /** As in MinIO, a key sees a bucket if it may list the bucket's top level. */
@@ -18,18 +24,24 @@ const TOP_LEVEL = { key: "", delimiter: "/" };
 /** What the key's policies say. `isGranted` is whether its holder has the right without any policy. */
 function effectFor(
   call: S3Call,
-  action: Action | AccountAction | "ForceDeleteBucket",
+  action: RefusedAction["action"],
   bucket: string,
   isGranted: boolean,
 ): Effect {
   const identity = call.caller.key?.identity;
-  if (identity === undefined) return isGranted ? "allow" : null;
+  const refuse = (decision: Decision, effect: Effect = null): Effect => {
+    call.lastRefused = { action, resource: bucket, decision };
+    return effect;
+  };
+  if (identity === undefined) return isGranted ? "allow" : refuse(NOTHING_ALLOWS);
   const judge = new PolicyJudge(call, bucket, null);
   // The evaluator treats any action that it does not know as one on a bucket.
   const ask = { action: action as Action, ...(action === "ListBucket" && TOP_LEVEL) };
-  if (judge.effectOf(ask, identity.denies) === "deny") return "deny";
-  if (identity.inline !== null && judge.effectOf(ask, identity.inline) !== "allow") return null;
-  return isGranted ? "allow" : judge.effectOf(ask, identity.allows);
+  const denial = judge.statementFor(ask, identity.denies);
+  if (denial?.isAllow === false) return refuse({ isAllowed: false, by: denial }, "deny");
+  if (identity.inline !== null && judge.effectOf(ask, identity.inline) !== "allow")
+    return refuse(OUTSIDE_INLINE);
+  return isGranted ? "allow" : (judge.effectOf(ask, identity.allows) ?? refuse(NOTHING_ALLOWS));
 }
 
 export function keyAllows(call: S3Call, action: Action, bucket: string): boolean {
@@ -76,7 +88,7 @@ export function hideMissingBucket(call: S3Call, bucket: string, key: string): vo
       .some(({ covers }) => covers(bucket) || covers(`${bucket}/${key}`));
   const hasRight = grantsAllow(grants, null, bucket, null) || reaches(identity?.allows ?? []);
   const isInside = identity?.inline == null || reaches(identity.inline);
-  if (!(hasRight && isInside) && !keySeesBucket(call, bucket)) throw new S3Error("AccessDenied");
+  if (!(hasRight && isInside) && !keySeesBucket(call, bucket)) throw new DeniedByRule(call);
 }
 
 /** Whether the key has the rights of the root key, of an earlier root key, or of the root user of `cairn server`. */

@@ -13,7 +13,7 @@ import {
   REQUIRED_RIGHT,
   versionedAction,
 } from "../../policy/actions.ts";
-import { type Grant, grantFor, grantsAllow } from "../../policy/keys.ts";
+import { grantFor, grantsAllow } from "../../policy/keys.ts";
 import { shutsOutAnonymous } from "../../policy/policy.ts";
 import {
   type Acl,
@@ -27,10 +27,10 @@ import {
   policyOf,
 } from "../../policy/settings.ts";
 import type { Policy, Statement } from "../../policy/statement.ts";
-import { S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
 import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
 import { variesByObject } from "./context.ts";
+import { type Decision, DeniedByRule, NOTHING_ALLOWS, OUTSIDE_INLINE } from "./decision.ts";
 import { type AccessCheck, type Effect, PolicyJudge } from "./judge.ts";
 import { formerNamesOf, isShortenedKept } from "./kept-names.ts";
 import { keySeesBucket } from "./key-rights.ts";
@@ -38,15 +38,6 @@ import { keySeesBucket } from "./key-rights.ts";
 /** The actions that no policy can deny the root key, so that a bad policy can always be replaced. */
 const ROOT_KEEPS: readonly Action[] = ["GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"];
 
-type Ground = "root key" | "inline policy" | "bucket ACL" | "object ACL" | "public bucket";
-/** Whether an action is allowed, and what decides. `by` is null if nothing allows it. */
-export type Decision = {
-  readonly isAllowed: boolean;
-  readonly by: Statement | Grant | Ground | null;
-};
-
-const NOTHING_ALLOWS: Decision = { isAllowed: false, by: null };
-const OUTSIDE_INLINE: Decision = { isAllowed: false, by: "inline policy" };
 const ROOT_MAY: Decision = { isAllowed: true, by: "root key" };
 
 /** Whether a statement tells the objects of a bucket apart by their names. */
@@ -93,17 +84,17 @@ export class Permissions {
   }
 
   require(ask: AccessCheck): void {
-    if (!this.allows(ask)) throw new S3Error("AccessDenied");
+    if (!this.allows(ask)) throw new DeniedByRule(this.call);
   }
 
   /** Throws AccessDenied unless the bucket's policy allows the action. Grants and ACLs do not count. */
   requireAllow(ask: AccessCheck): void {
-    if (this.effectOf(ask) !== "allow") throw new S3Error("AccessDenied");
+    if (this.effectOf(ask) !== "allow") throw new DeniedByRule(this.call);
   }
 
   /** Throws AccessDenied if the policy denies the action. For requests that could otherwise evade that Deny. */
   requireNoDeny(ask: AccessCheck): void {
-    if (this.effectOf(ask) === "deny") throw new S3Error("AccessDenied");
+    if (this.effectOf(ask) === "deny") throw new DeniedByRule(this.call);
   }
 
   /** Whether a Deny names the action, for whatever objects and conditions. */
@@ -126,16 +117,13 @@ export class Permissions {
     this.require({ action: "PutObjectAcl", ...request, right: "r" });
     const own = this.policy.filter(({ principals }) => !principals.includes("*"));
     if (this.effectOf({ action: "GetObject", ...request }, own) === "deny")
-      throw new S3Error("AccessDenied");
+      throw new DeniedByRule(this.call);
   }
 
   /** Whether HeadBucket is allowed. Any grant on the bucket is enough, as is permission to list it. */
   allowsHead(): boolean {
-    const effects = [
-      this.effectOf({ action: "HeadBucket" }),
-      this.effectOf({ action: "ListBucket" }),
-    ];
-    if (effects.includes("deny")) return false;
+    if (this.effectOf({ action: "HeadBucket" }) === "deny") return false;
+    if (this.effectOf({ action: "ListBucket" }) === "deny") return false;
     return this.allows({ action: "HeadBucket" }) || this.allows({ action: "ListBucket" });
   }
 
@@ -145,9 +133,10 @@ export class Permissions {
     const ask = { action: "GetObjectAttributes", ...named } as const;
     if (this.effectOf(ask) === "deny" || !this.allows(read)) return false;
     const identity = this.call.caller.key?.identity;
-    if (identity === undefined || this.allows(ask)) return true;
-    const isInside = identity.inline === null || this.effectOf(ask, identity.inline) === "allow";
-    return isInside && this.effectOf(read) === "allow";
+    if (identity === undefined) return true;
+    const isInside =
+      identity.inline === null || this.judge.effectOf(ask, identity.inline) === "allow";
+    return (isInside && this.effectOf(read) === "allow") || this.allows(ask);
   }
 
   /** Whether ListBuckets shows the bucket. Its policy can hide it, or show it to a key without rights. */
@@ -168,7 +157,7 @@ export class Permissions {
     if (!further.every((action) => this.allows({ action, key }, "PutObject"))) return false;
     for (const action of lockActionsOf(this.headers))
       if (!this.allows({ action, key }))
-        throw new S3Error("AccessDenied", `To lock a version takes the right k, or s3:${action}.`);
+        throw new DeniedByRule(this.call, `To lock a version takes the right k, or s3:${action}.`);
     this.read((rows) => checkNewAcl(rows, this.bucket, acl));
     return true;
   }
@@ -181,6 +170,7 @@ export class Permissions {
 
   /** Whether it is worth reading the body of a DeleteObjects. Each key is then checked on its own. */
   mayDeleteSome(): boolean {
+    const ask = { action: "DeleteObject" } as const;
     return (
       this.call.caller.key?.identity !== undefined ||
       grantsAllow(this.call.caller.key?.grants ?? [], null, this.name, null) ||
@@ -189,18 +179,16 @@ export class Permissions {
           isAllow &&
           (actions.has("DeleteObject") || actions.has(versionedAction("DeleteObject"))) &&
           conditions.every(
-            (each) =>
-              variesByObject(each.key) ||
-              this.judge.holds(each, this.judge.contextOf({ action: "DeleteObject" })),
+            (each) => variesByObject(each.key) || this.judge.holds(each, this.judge.contextOf(ask)),
           ),
       ) ||
-      this.decideByBucketAcl({ action: "DeleteObject" }).isAllowed
+      this.remembered(ask, this.decideByBucketAcl(ask)).isAllowed
     );
   }
 
   /** Whether the action is allowed. `aclAction` is the action that an ACL must allow, if that differs. */
   allows(ask: AccessCheck, aclAction: Action = ask.action): boolean {
-    return this.decide(ask, aclAction).isAllowed;
+    return this.remembered(ask, this.decide(ask, aclAction)).isAllowed;
   }
 
   /** Whether the action is allowed, and what decides that. */
@@ -245,7 +233,8 @@ export class Permissions {
       : this.read((rows) => findVersion(rows, this.bucket, key ?? "", versionId));
     // As in S3, only those who may list the bucket learn that a key does not exist.
     if (found === null || found.version.isMarker) {
-      if (byPolicy !== null) return this.decide({ action: "ListBucket", key });
+      if (byPolicy !== null)
+        return { ...this.decide({ action: "ListBucket", key }), isOfMissingObject: true };
       if (caller.key?.identity !== undefined || versionId !== null) return NOTHING_ALLOWS;
       return this.decide({ action: "ListBucket", key, right: "r" });
     }
@@ -294,7 +283,16 @@ export class Permissions {
   }
 
   private effectOf(ask: AccessCheck, policy: Policy = this.policy): Effect {
-    return this.judge.effectOf(ask, policy);
+    const by = this.judge.statementFor(ask, policy);
+    const { isAllowed } = this.remembered(ask, { isAllowed: by?.isAllow === true, by });
+    return by === null ? null : isAllowed ? "allow" : "deny";
+  }
+
+  /** Notes a refusal in the call, for the error that may follow. */
+  private remembered({ action, key }: AccessCheck, decision: Decision): Decision {
+    const resource = key ? `${this.name}/${key}` : this.name;
+    if (!decision.isAllowed) this.call.lastRefused = { action, resource, decision };
+    return decision;
   }
 
   private read<T>(work: (rows: S3Rows) => T): T {

@@ -19,6 +19,7 @@ import {
 } from "../../policy/settings.ts";
 import { notImplemented, type S3Code, S3Error } from "../../protocol/errors.ts";
 import { isBucketName, parseS3Count, type S3Response } from "../../protocol/request.ts";
+import { DeniedByRule } from "../access/decision.ts";
 import { keySeesBucket, mayForceDelete } from "../access/key-rights.ts";
 import { Permissions } from "../access/permissions.ts";
 import { yieldToLoop } from "../body/long-lists.ts";
@@ -136,7 +137,7 @@ export function* createBucket(call: S3Call): Task<S3Response> {
 
 export function* deleteBucket(call: S3Call): Task<S3Response> {
   if (isForced(call)) {
-    if (!mayForceDelete(call)) throw new S3Error("AccessDenied");
+    if (!mayForceDelete(call)) throw new DeniedByRule(call);
     yield* deleteByForce(call);
   }
   try {

@@ -15,6 +15,7 @@ import {
 import { refuseUnsupported } from "../../protocol/unsupported.ts";
 import { dropBarredAcl } from "../access/barred-acl.ts";
 import { fetchAgreedTime, policyNeedsTime, timeForExpiry } from "../access/context.ts";
+import { DeniedByRule } from "../access/decision.ts";
 import { hideMissingBucket, mayCreateBucket } from "../access/key-rights.ts";
 import { Permissions } from "../access/permissions.ts";
 import { AUTH_PARAMETERS, parseSignature, type SignatureClaim } from "../auth/auth.ts";
@@ -62,7 +63,7 @@ export function* answerByRoute(
     if (mustWait) call.checkIsWanted();
     yield* admit(call, route, target);
     // Nothing waits between the check and the operation's first read: both see one version.
-    if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
+    if (!isAllowed(call, route)) throw new DeniedByRule(call);
     refuseUnsupported(call.request, route.conditions);
     const response = yield* perform(route.run, call);
     if (response.download !== undefined)

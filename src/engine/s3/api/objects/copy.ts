@@ -15,6 +15,7 @@ import { type Algorithm, checksumType, parseAlgorithm } from "../../protocol/che
 import { REWRITE_TOO_LARGE, S3Error } from "../../protocol/errors.ts";
 import { copySourceOf, type S3Response } from "../../protocol/request.ts";
 import { fetchAgreedTime, policyNeedsTime, withTags } from "../access/context.ts";
+import { DeniedByRule } from "../access/decision.ts";
 import { hideMissingBucket } from "../access/key-rights.ts";
 import { aclOfNewObject } from "../access/object-acl.ts";
 import { Permissions } from "../access/permissions.ts";
@@ -142,12 +143,12 @@ function mayKeepTags(call: S3Call, { version, mayReadTags }: Original): boolean 
   const mayKeep =
     mayReadTags() && target.allows({ action: "PutObjectTagging", key: call.key }, "PutObject");
   if (version.tags.length > 0 && !mayKeep)
-    throw new S3Error(
-      "AccessDenied",
+    throw new DeniedByRule(
+      call,
       "To copy the source's tags takes s3:GetObjectTagging and s3:PutObjectTagging. With x-amz-tagging-directive: REPLACE, the copy leaves them out.",
     );
   // The request's own x-amz-tagging is not stored, so it must not satisfy a condition.
-  if (!target.allowsNewObject(call.key)) throw new S3Error("AccessDenied");
+  if (!target.allowsNewObject(call.key)) throw new DeniedByRule(call);
   return mayKeep;
 }
 

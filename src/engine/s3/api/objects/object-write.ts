@@ -132,7 +132,7 @@ export function* deleteObject(call: S3Call): Task<S3Response> {
     return NO_CONTENT();
   }
   const [result] = yield* deleteAll(call, new Permissions(call), [item]);
-  if (result?.error !== "") throw leaderError(result?.error ?? "");
+  if (result?.error !== "") throw call.leaderRefusal(result?.error ?? "");
   if (result.versionId !== "") call.responseHeaders["x-amz-version-id"] = result.versionId;
   if (result.isMarker) call.responseHeaders["x-amz-delete-marker"] = "true";
   return NO_CONTENT();
@@ -143,7 +143,7 @@ export function* deleteByForce(call: S3Call): Task {
   const permissions = new Permissions(call);
   const results = yield* deleteAll(call, permissions, yield* forcedDeletions(call, permissions));
   const failed = results.find(({ error }) => error !== "");
-  if (failed !== undefined) throw leaderError(failed.error);
+  if (failed !== undefined) throw call.leaderRefusal(failed.error);
 }
 
 function deletionIn(permissions: Permissions, object: XmlListItem): Deletion | S3Error {

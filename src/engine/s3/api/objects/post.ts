@@ -15,6 +15,7 @@ import { ALGORITHM, hmacHex, isSameSignature, parseAmzTime } from "../../protoco
 import { refuseUnsupported } from "../../protocol/unsupported.ts";
 import { dropBarredAcl } from "../access/barred-acl.ts";
 import { timeForExpiry, withTags } from "../access/context.ts";
+import { DeniedByRule } from "../access/decision.ts";
 import { hideMissingBucket } from "../access/key-rights.ts";
 import { Permissions } from "../access/permissions.ts";
 import { parseCredential, sigV2Refused } from "../auth/auth.ts";
@@ -164,8 +165,7 @@ export function* postObject(call: S3Call): Task<S3Response> {
     given.set("content-type", headerValue("content-type", form.fileType));
   if (call.found === null) hideMissingBucket(call, bucket, key);
   dropBarredAcl(call, given, key);
-  if (!new Permissions(call, { headers: given }).allowsNewObject(key))
-    throw new S3Error("AccessDenied");
+  if (!new Permissions(call, { headers: given }).allowsNewObject(key)) throw new DeniedByRule(call);
   refuseUnsupported({ method: "POST", headers: given }, []);
   const attributes = attributesIn(call, given, key);
   const checks = { ...sizes, checksum: checksumIn(given), md5: given.get("content-md5") ?? null };

@@ -2,11 +2,10 @@
  * Asks the evaluator of requests what one holder may do with the samples of a place, and sums that up.
  */
 
-import { grantText } from "../../policy/keys.ts";
 import type { Statement } from "../../policy/statement.ts";
+import { type Decision, ruleOf } from "../access/decision.ts";
 import type { AccessCheck } from "../access/judge.ts";
-import { type Decision, Permissions } from "../access/permissions.ts";
-import { statementText } from "../buckets/rule-words.ts";
+import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
 import type { Cell, Operation, Reason, Verdict } from "./answer.ts";
 import { placeText, type SurveyedPlace } from "./places.ts";
@@ -22,13 +21,6 @@ const ACTIONS = {
   write: "PutObject",
   delete: "DeleteObject",
 } as const;
-const GROUNDS = {
-  "root key": "the rights of the root key",
-  "inline policy": "its inline policy",
-  "bucket ACL": "the bucket's ACL",
-  "object ACL": "the object's ACL",
-  "public bucket": "the bucket's setting --public-read",
-} as const;
 
 /** One request that stands for those to the keys of `where`. */
 export type Probe = Pick<AccessCheck, "key" | "versionId" | "delimiter"> & {
@@ -37,18 +29,6 @@ export type Probe = Pick<AccessCheck, "key" | "versionId" | "delimiter"> & {
   /** Whether it is a listing of a wider place, which counts only if it shows this one's names. */
   readonly isWider?: boolean;
 };
-
-const statementRules = new WeakMap<Statement, string>();
-
-function ruleOf({ by }: Decision): string {
-  if (by === null) return "";
-  if (typeof by === "string") return GROUNDS[by];
-  if ("rights" in by) return `its grant ${grantText(by)}`;
-  return statementRules.getOrInsertComputed(by, ({ policyName, principals, source }) => {
-    const unnamed = principals.length > 0 ? "the bucket's policy" : GROUNDS["inline policy"];
-    return `${policyName === undefined ? unnamed : `the policy ${policyName}`} (${statementText(source)})`;
-  });
-}
 
 /** What one key, or a stranger, may do in one bucket. */
 export class SupposedCaller {
