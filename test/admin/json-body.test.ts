@@ -42,6 +42,8 @@ const SENT: [string, object][] = [
   ["/members/remove", { id: "d" }],
   ["/paxos/trim", {}],
   ["/sync/force", {}],
+  ["/sync/pause", { after: "clear", forMs: 1_000 }],
+  ["/sync/resume", { isOneStep: true }],
   ["/store/compact", {}],
   ["/log/scrub", { mode: "repair" }],
   ["/log/promote", { epoch: 1, backupquorum: 1, key: null }],

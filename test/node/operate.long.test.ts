@@ -224,6 +224,31 @@ test("a node can be forced to synchronise under client writes, although the othe
   await Promise.all(writers);
 });
 
+test("a sync is paused, looked at and stepped, and a forgotten pause ends by itself", async () => {
+  const sync = async (...words: string[]): Promise<string> => {
+    const ran = await live.bench.run("debug", "sync", ...words, "--timeout", "30s");
+    expect([words, ran.status]).toEqual([words, 0]);
+    return ran.stdout;
+  };
+  const read = async (): Promise<number> => (await fetch(`${admin(2)}/kv/forced%2F7`)).status;
+  expect(await sync("pause", "c", "--after", "4")).toContain("c will pause a sync after step 4");
+  expect(await sync("force", "c", "--yes")).toContain("c is paused after step 4 (clear): its flag");
+  const status = await eventually(
+    () => sync("status"),
+    (text) => /[ab] keeps versions from \d+ on for [ab]: active, \d+ s left/.test(text),
+  );
+  expect([status, await read()]).toEqual([expect.stringContaining("c is paused"), 503]);
+  expect(await sync("resume", "c", "--step")).toContain("c is paused after step 12");
+  expect(await sync("resume", "c")).toContain("c has a whole store, and no pause");
+
+  await sync("pause", "c", "--after", "consistent");
+  expect(await sync("force", "c", "--yes")).toContain("c is paused after step 13");
+  expect(await read()).toBe(503);
+  expect((await post(2, "/sync/pause", { forMs: 3_600_000 })).status).toBe(400);
+  expect((await post(2, "/sync/pause", { forMs: 100 })).status).toBe(200);
+  await eventually(read, (code) => code === 200);
+});
+
 test("a trace can be filtered, and refuses unknown filters", async () => {
   const leader = (await statusOf(live.node(0)))?.paxos.leader;
   const peer = leader === "c" ? "c" : "a"; // leases pass between the leader and each other member

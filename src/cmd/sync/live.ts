@@ -1,6 +1,6 @@
 /**
  * `cairn debug sync trace` and `cairn debug sync force`: follow one running node as it syncs, or make it sync.
- * `force` follows the sync to its end and reports the outcome. Tracing changes nothing.
+ * `force` follows the sync to its end or its pause, and reports the outcome. Tracing changes nothing.
  */
 
 import { TRACE_LINE_TYPES } from "../../engine/admin/trace.ts";
@@ -11,6 +11,7 @@ import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import { command } from "../cli/spec.ts";
+import { answerAtRest } from "./pause.ts";
 
 const nodeArg = { name: "node", description: "the node's name" } as const;
 
@@ -150,6 +151,7 @@ export const syncForce = command({
       }
       const mark = String(line["mark"]);
       if (mark.startsWith("sync.") && line["text"] !== undefined) ctx.logLine(String(line["text"]));
+      if (mark === "sync.paused") return answerAtRest(ctx, node);
       if (ENDS[mark] === false)
         throw new EngineError("SYNC_REFUSED", `${node.id}: ${line["text"]}`);
       if (ENDS[mark] === true) {

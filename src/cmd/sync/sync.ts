@@ -14,11 +14,13 @@ import {
   throwIfAllFailed,
 } from "../../engine/client/cluster.ts";
 import { discoverCluster, listedCluster } from "../../engine/client/discover.ts";
+import { pauseText } from "../../engine/sync/pause.ts";
 import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { syncForce, syncTrace } from "./live.ts";
 import { syncOffline } from "./offline.ts";
+import { syncPause, syncResume } from "./pause.ts";
 import { trimLimitText } from "./paxos.ts";
 
 const status = command({
@@ -156,11 +158,12 @@ function rowOf({ node, value, error }: NodeAnswer): unknown[] {
   return [node.id, ...cells.map((cell) => cell ?? "-")];
 }
 
-/** One line for each store transfer that a node is sending, and for each hold on trimming that it has granted. */
+/** One line for a node's pause, for each transfer that it sends, and for each hold on trimming that it has granted. */
 function servedLines({ node: { id }, value }: NodeAnswer): string[] {
-  const { provides = [], holds = [] } = value?.sync ?? {};
+  const { pause, synchronizing = false, provides = [], holds = [] } = value?.sync ?? {};
   const seconds = (ms: number): string => `${Math.round(ms / 1_000)} s`;
   return [
+    ...(pause == null ? [] : [pauseText(id, pause, synchronizing)]),
     ...provides.map((sent) => {
       const { to, phase, version, chunksSent, chunksAcknowledged, limitedBy, snapshotAgeMs } = sent;
       const snapshot =
@@ -177,4 +180,12 @@ function servedLines({ node: { id }, value }: NodeAnswer): string[] {
   ];
 }
 
-export const syncCommands = [status, explain, syncForce, syncTrace, syncOffline];
+export const syncCommands = [
+  status,
+  explain,
+  syncForce,
+  syncPause,
+  syncResume,
+  syncTrace,
+  syncOffline,
+];

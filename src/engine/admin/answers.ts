@@ -23,6 +23,7 @@ import {
 import type { Damage, PendingStep } from "../http/health.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { LostObject, LostObjects } from "../s3/chunks/repair/lost.ts";
+import type { PauseStep } from "../sync/phases.ts";
 import type { MirrorStatus, VolumeStatus } from "../volume/status.ts";
 
 const roles = list(openEnum<"primary" | "secondary" | "storage" | "frontend">());
@@ -87,6 +88,7 @@ const sync = {
   synchronizing: flag,
   floor: number,
   provider: orNull(text),
+  pause: optional(orNull({ step: openEnum<PauseStep>(), isReached: flag, leftMs: number })),
   copy: orNull({
     mode: text,
     version: number,

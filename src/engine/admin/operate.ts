@@ -1,5 +1,5 @@
 /**
- * The admin routes that a node's replica answers: changes of the members, trimming and forced syncs.
+ * The admin routes that a node's replica answers: changes of the members, trimming, and steering a sync.
  * A path that changes state never accepts GET, so that a link or an image cannot trigger it.
  */
 
@@ -11,6 +11,7 @@ import { type Task, taskOf, toPromise } from "../host/task.ts";
 import { rejectFields } from "../http/writes.ts";
 import { type CallReplica, expectKind } from "../kv/api/routes.ts";
 import type { PaxosMember } from "../paxos/cluster/cluster-map.ts";
+import { type PauseCall, pauseCall } from "../sync/pause.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
 import type { Answer, AnswerOf, WireRequest } from "../wire/messages.ts";
 import type { AdminCall, AdminHandlers } from "./admin.ts";
@@ -21,6 +22,8 @@ export type ReplicaOperator = {
   readonly ask: CallReplica;
   /** Forces a full sync, which replaces this node's store with a copy of another's. */
   force(): Promise<Answer>;
+  /** Pauses this node's sync, or lets it go on. */
+  changePause(call: PauseCall): Promise<Answer>;
   /**
    * Reloads the members' keys from the config, after writing `keys` into it. Returns the members
    * whose keys changed.
@@ -48,7 +51,7 @@ type Operation =
   | "GET /members"
   | `POST /members/${"change" | "remove" | "keys"}`
   | "POST /paxos/trim"
-  | "POST /sync/force";
+  | `POST /sync/${"force" | "pause" | "resume"}`;
 type ShownMap = SentJson<typeof clusterMap>;
 
 /** A membership change to propose. `addressed` is set if it has new addresses, to be checked against the config. */
@@ -81,6 +84,16 @@ export const replicaHandlers = (
   },
   "POST /sync/force": async (call) => {
     expectKind(await open(call).force(), "sync.noted");
+    return { asked: true };
+  },
+  "POST /sync/pause": async (call) => {
+    const { after, forMs } = call.body;
+    expectKind(await open(call).changePause(pauseCall(after, forMs)), "sync.noted");
+    return { asked: true };
+  },
+  "POST /sync/resume": async (call) => {
+    const { isOneStep = false } = call.body;
+    expectKind(await open(call).changePause({ kind: "sync.resume", isOneStep }), "sync.noted");
     return { asked: true };
   },
 });

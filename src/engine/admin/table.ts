@@ -216,6 +216,8 @@ export const ROUTES = {
 
   "POST /paxos/trim": { body: {}, answer: { ...trimSchema, version: uint } },
   "POST /sync/force": { body: {}, answer: {} },
+  "POST /sync/pause": { body: { after: someText, forMs: someCount }, answer: {} },
+  "POST /sync/resume": { body: { isOneStep: someFlag }, answer: {} },
   "GET /sync/trace": { hasHead: true, query: ["what", "kind", "peer", "all"] },
   "GET /store/tree": {
     hasHead: true,

@@ -171,7 +171,7 @@ class Member {
   }
 
   *waits(monotonicMs: number): Generator<OpenWait> {
-    yield* syncWaits(this.sync);
+    yield* syncWaits(this.sync, monotonicMs);
     for (const each of paxosWaits(this.replica.state, monotonicMs)) {
       const { call } = each.wait;
       // Peers know a request by the ID that `tagWithPart` has given it.

@@ -65,6 +65,7 @@ const REASONS = {
     messages: ["paxos.probe-reply", "paxos.probe"],
     goesOn: true,
   },
+  "sync-pause": { text: "`sync resume`, since it is paused after the step %", goesOn: true },
   "sync-grant": { text: "a transfer", messages: ["sync.grant", "sync.req"], goesOn: true },
   "sync-start": {
     text: "a snapshot, which needs a hold on trimming from the leader",

@@ -5,6 +5,7 @@
  * next provider is in `requester.ts`.
  */
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
+import { endPause, isPaused } from "./pause.ts";
 import { syncRows } from "./records.ts";
 import {
   enterRequester,
@@ -38,6 +39,8 @@ export function abandon(ctx: StepContext, reason: string, avoidMs = 0): void {
   if (provider !== null && !BLAMELESS.includes(reason))
     requester.failures.set(provider, (requester.failures.get(provider) ?? 0) + 1);
   if (provider !== null && avoidMs > 0) requester.avoided.set(provider, monotonicMs + avoidMs);
+  // The next transfer has no step to go on from, and the cluster may now need this node's vote.
+  if (isPaused(requester)) endPause(ctx, "its transfer has ended");
   forgetTransfer(ctx);
   enterRequester(state, "probing");
   if (!withdrawForcedSync(ctx)) backOff(ctx);

@@ -7,6 +7,7 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { closeWalk } from "./abandon.ts";
+import { isPaused, pausesAfter } from "./pause.ts";
 import { newProgress } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
 import { digestSeed } from "./scan.ts";
@@ -62,6 +63,9 @@ export function beginCopy(ctx: StepContext): void {
   const { state } = ctx;
   const { requester } = state;
   const { start, cursor, isCleared, awaited, transfer } = requester;
+  // A delta copy clears nothing, and its provider gives up if SYNC_START stays unanswered.
+  const hasCleared = requester.phase === "clearing" && isCleared && !requester.isDelta;
+  if (isPaused(requester) || (hasCleared && awaited === 0 && pausesAfter(ctx, "clear"))) return;
   if (
     start === null ||
     !isCleared ||
@@ -187,14 +191,14 @@ export function isCurrentTransfer(ctx: StepContext, from: NodeId, transfer: Uint
 /**
  * Handles the provider's reply to a keepalive. The reply restarts the timeout only if no other
  * message is due: a provider that replies but whose own messages never arrive would be waited for
- * forever.
+ * forever. Nothing is due while this node is paused.
  */
 export function onKeepaliveReply(ctx: StepContext, from: NodeId, transfer: Uint8Array): void {
   const { phase, awaited, isCleared, walk } = ctx.state.requester;
   const isItsTurn =
     awaited === 0 &&
     ((phase === "clearing" && isCleared) || (phase === "copying" && walk === null));
-  if (!isItsTurn) isCurrentTransfer(ctx, from, transfer);
+  if (!isItsTurn || isPaused(ctx.state.requester)) isCurrentTransfer(ctx, from, transfer);
 }
 
 export function onKeepaliveTimer(ctx: StepContext): void {

@@ -15,6 +15,7 @@ import { beginCopy, chunkAck, isCurrentTransfer } from "./begin.ts";
 import { advanceWalk } from "./delta.ts";
 import { verifyOrReplay } from "./finish.ts";
 import { countRows } from "./packer.ts";
+import { isPaused, pausesAfter } from "./pause.ts";
 import { addProgress } from "./progress.ts";
 import { type CursorRow, runningDigest, syncRows } from "./records.ts";
 import { MIB, type StepContext, syncHeader, type WaitingChunk, write } from "./state.ts";
@@ -65,7 +66,7 @@ function countIn({ batch, lo, hi }: RequestOf<"sync.chunk">): number | null {
 /** Stores the next consecutive chunks, up to one commit's worth. */
 export function copyNext(ctx: StepContext): void {
   const { requester } = ctx.state;
-  if (requester.awaited !== 0) return;
+  if (requester.awaited !== 0 || isPaused(requester)) return;
   let row = requester.cursor;
   const copied: Uint8Array[] = [];
   const acks: { readonly id: number; readonly row: CursorRow }[] = [];
@@ -123,11 +124,17 @@ export function onCopied(ctx: StepContext): void {
     requester.backoffMs = 0;
     if (requester.provider !== null) requester.failures.delete(requester.provider);
   }
-  if (requester.phase !== "copying") return;
+  if (requester.phase === "copying") continueCopy(ctx);
+}
+
+/** Takes the step that follows a commit of the copy, unless the sync pauses there. */
+export function continueCopy(ctx: StepContext): void {
+  const { requester } = ctx.state;
   if (requester.cursor?.cursor === null) {
-    verifyOrReplay(ctx);
+    if (!pausesAfter(ctx, "last-chunk")) verifyOrReplay(ctx);
     return;
   }
+  if ((requester.cursor?.number ?? 0) > 0 && pausesAfter(ctx, "ack")) return;
   beginCopy(ctx); // a newer snapshot may have been announced during this write
   if (requester.walk !== null) advanceWalk(ctx);
   else copyNext(ctx);

@@ -14,6 +14,7 @@ import { batchHash, numberedSpan, SINGLE_DELETES_MAX, versionsIn } from "../stor
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forgetTransfer } from "./abandon.ts";
 import { chunkAck } from "./begin.ts";
+import { pausesAfter } from "./pause.ts";
 import { probeProviders } from "./probe.ts";
 import { decodeChained, replayOps, syncRows } from "./records.ts";
 import { advanceScan, newScan } from "./scan.ts";
@@ -209,6 +210,12 @@ export function stepLocalVerify(ctx: StepContext): void {
     "sync.verified",
     `its copy has the same root hash as ${requester.provider} at version ${last}`,
   );
+  if (!pausesAfter(ctx, "consistent")) removeFlag(ctx);
+}
+
+/** Removes the flag of a copy that has been verified. */
+export function removeFlag(ctx: StepContext): void {
+  const { last } = versionsIn(ctx.snap);
   const batch = [syncRows.dropFlag(), syncRows.dropCursor(), syncRows.putFloor(last)];
   write(ctx, "finish", { db: "local", batch });
 }

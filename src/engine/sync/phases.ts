@@ -15,6 +15,16 @@ export const requesterTransitions: Record<RequesterPhase, readonly RequesterPhas
   joined: ["probing"],
 };
 
+/** The requester's steps after which an operator can pause it, with their numbers in the design. */
+export const PAUSE_STEPS = {
+  probe: 2,
+  clear: 4,
+  ack: 11,
+  "last-chunk": 12,
+  consistent: 13,
+} as const;
+export type PauseStep = keyof typeof PAUSE_STEPS;
+
 export type ProviderPhase = "holding" | "streaming" | "draining" | "closed";
 export const providerTransitions: Record<ProviderPhase, readonly ProviderPhase[]> = {
   holding: ["streaming", "closed"],

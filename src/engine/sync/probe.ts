@@ -17,6 +17,7 @@ import {
   resumePointIfAny,
 } from "./choose.ts";
 import { countVotersWith } from "./others.ts";
+import { isPaused, pausesAfter } from "./pause.ts";
 import {
   enterRequester,
   paxosFacts,
@@ -59,7 +60,7 @@ export function probeProviders(ctx: StepContext): void {
 export function decideAfterProbe(ctx: StepContext): void {
   const { state, snap, monotonicMs } = ctx;
   const { requester } = state;
-  if (requester.phase !== "probing") return;
+  if (requester.phase !== "probing" || isPaused(requester)) return;
   disarmTimers(ctx, "x.probe");
   if (withdrawForcedSync(ctx)) return;
   if (requester.awaited !== 0) {
@@ -139,7 +140,7 @@ export function decideAfterProbe(ctx: StepContext): void {
       "sync.infeasible",
       `must copy a whole store: it is at version ${own.last}, and ${best.peer} has trimmed all before ${first}`,
     );
-  ask(ctx, best.peer);
+  if (!pausesAfter(ctx, "probe")) ask(ctx, best.peer);
 }
 
 /**

@@ -15,6 +15,7 @@ import type { Answer, AnswerOf, RequestOf, WireRequest } from "../wire/messages.
 import type { PartialTree } from "./partial-tree.ts";
 import {
   type HoldPhase,
+  type PauseStep,
   type ProviderPhase,
   type RequesterPhase,
   requesterTransitions,
@@ -177,6 +178,10 @@ export type SyncCall =
   | { readonly kind: "sync.facts" }
   /** An operator wants this store replaced. */
   | { readonly kind: "sync.force" }
+  /** An operator wants this node's sync to stop after a step, until `forMs` from now. */
+  | { readonly kind: "sync.pause"; readonly step: PauseStep; readonly forMs: number }
+  /** An operator lets it go on, to its end or to the next step. */
+  | { readonly kind: "sync.resume"; readonly isOneStep: boolean }
   /** A peer is catching up through Paxos, so its finished transfer must still hold off trimming. */
   | { readonly kind: "sync.recent-asked"; readonly peer: NodeId };
 export type SyncEvent = Event<WireRequest | SyncCall, Answer>;
@@ -203,6 +208,14 @@ export type WaitingChunk = {
   readonly rowCount: number | null;
   /** The running digest up to this chunk, or null if the previous chunk has not arrived. */
   readonly digest: Hash | null;
+};
+
+export type SyncPause = {
+  /** The step after which the sync has stopped, or until then the first after which it will. */
+  readonly step: PauseStep;
+  readonly isReached: boolean;
+  readonly forMs: number;
+  readonly untilMs: number;
 };
 
 export type Requester = {
@@ -282,6 +295,7 @@ export type Requester = {
   scan: DigestScan | null;
   /** Progress of the current copy. */
   progress: SyncProgress | null;
+  pause: SyncPause | null;
 };
 
 /**
@@ -486,6 +500,7 @@ export const initialSync = (config: SyncConfig): SyncState => ({
     isFull: false,
     scan: null,
     progress: null,
+    pause: null,
   },
   rate: newRate(),
   transfers: new Map(),

@@ -8,6 +8,7 @@ import { pluralized } from "../base/text.ts";
 import type { VersionRange } from "../store/versions.ts";
 import { cannotCatchUp, type ProviderCandidate, rankProviders } from "./choose.ts";
 import { lowestHeldVersion } from "./hold.ts";
+import { isPaused, type PauseStatus, pauseStatus, pauseText } from "./pause.ts";
 import type { HoldPhase, ProviderPhase, RequesterPhase } from "./phases.ts";
 import { type ProgressStatus, progressStatus } from "./progress.ts";
 import type { SendBottleneck, SyncState } from "./state.ts";
@@ -19,6 +20,7 @@ export type SyncStatus = {
   readonly isFull: boolean;
   readonly floor: number;
   readonly provider: string | null;
+  readonly pause: PauseStatus | null;
   /** The durable state of the current copy. `progress` is null while no data arrives. */
   readonly copy: {
     readonly mode: "full" | "delta";
@@ -64,6 +66,7 @@ export function statusOf(state: SyncState, monotonicMs: number): SyncStatus {
     isFull: requester.isFull,
     floor: requester.floor,
     provider: requester.provider,
+    pause: pauseStatus(requester, monotonicMs),
     copy:
       durable === null
         ? null
@@ -117,7 +120,7 @@ export function statusOf(state: SyncState, monotonicMs: number): SyncStatus {
   };
 }
 
-/** The store's version range, and the leader that the node knows. */
+/** The versions that the node's Paxos knows as chosen, applied or not, and the leader that the node knows. */
 type OwnFacts = VersionRange & { readonly leader: string | null };
 
 /** The lines of `sync explain`, with the main reason first. */
@@ -126,14 +129,20 @@ export function explainSyncState(
   own: OwnFacts,
   monotonicMs: number,
 ): readonly string[] {
-  const lines = [whyOf(state, own), ...rateLines(state)];
-  if (state.requester.phase === "joined") return lines;
+  const { config, requester } = state;
+  const pause = pauseStatus(requester, monotonicMs);
+  const lines = [
+    whyOf(state, own),
+    ...(pause === null ? [] : [pauseText(config.self, pause, requester.flag !== null)]),
+    ...rateLines(state),
+  ];
+  if (requester.phase === "joined") return lines;
   return [
     ...lines,
-    waitOf(state),
+    ...(isPaused(requester) ? [] : [waitOf(state)]),
     ...costLines(state),
     ...rankProviders(state, own, monotonicMs).map((each) =>
-      candidateLine(each, state.requester.provider),
+      candidateLine(each, requester.provider),
     ),
   ];
 }

@@ -24,18 +24,27 @@ import { versionsIn } from "../store/versions.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { syncRequests } from "../wire/sync-messages.ts";
 import { abandon } from "./abandon.ts";
-import { isCurrentTransfer, onKeepaliveReply, onKeepaliveTimer, onSyncStart } from "./begin.ts";
-import { onChunk, onCopied } from "./copy.ts";
+import {
+  beginCopy,
+  isCurrentTransfer,
+  onKeepaliveReply,
+  onKeepaliveTimer,
+  onSyncStart,
+} from "./begin.ts";
+import { continueCopy, onChunk, onCopied } from "./copy.ts";
 import { onRangeDigests, onRangeRows, onWalkTimer, resendRangeRequest } from "./delta.ts";
 import {
   onFinished,
   onProviderRoot,
   onReplayBatch,
   onReplayed,
+  removeFlag,
   retryReplay,
   stepLocalVerify,
 } from "./finish.ts";
 import { onHoldRelease, onHoldRenew, onHoldReq, onHoldTimer, updateTrimHolds } from "./hold.ts";
+import { changePause, endPause } from "./pause.ts";
+import type { PauseStep } from "./phases.ts";
 import { decideAfterProbe, probeProviders } from "./probe.ts";
 import { endWrite } from "./progress.ts";
 import {
@@ -85,6 +94,8 @@ import {
 const CALL_KINDS: readonly string[] = [
   "sync.facts",
   "sync.force",
+  "sync.pause",
+  "sync.resume",
   "sync.recent-asked",
 ] satisfies SyncCall["kind"][];
 /** Refusals which mean that the provider cannot serve a delta copy, only a full one. */
@@ -157,6 +168,11 @@ function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest
     case "sync.force":
       force(ctx, id);
       return;
+    case "sync.pause":
+    case "sync.resume":
+      answerOperator(ctx, id);
+      goOnAfter(ctx, changePause(ctx, body));
+      return;
     case "sync.recent-asked":
       for (const transfer of ctx.state.transfers.values())
         if (transfer.requester === body.peer) extendTimeout(ctx, transfer);
@@ -205,11 +221,28 @@ function onRequesterFacts(ctx: StepContext): void {
   probeProviders(ctx);
 }
 
+function answerOperator(ctx: StepContext, id: number): void {
+  emitAnswer(ctx, id, { kind: "sync.noted", ...syncHeader(ctx), transfer: new Uint8Array(8) });
+}
+
+/** What a pause after each step has put off. */
+const NEXT_AFTER: Readonly<Record<PauseStep, (ctx: StepContext) => void>> = {
+  probe: probeProviders,
+  clear: beginCopy,
+  ack: continueCopy,
+  "last-chunk": continueCopy,
+  consistent: removeFlag,
+};
+
+function goOnAfter(ctx: StepContext, step: PauseStep | null): void {
+  if (step !== null) NEXT_AFTER[step](ctx);
+}
+
 /** Starts a sync that an operator has forced. */
 function force(ctx: StepContext, id: number): void {
   const { state } = ctx;
   const { requester } = state;
-  emitAnswer(ctx, id, { kind: "sync.noted", ...syncHeader(ctx), transfer: new Uint8Array(8) });
+  answerOperator(ctx, id);
   if (requester.flag !== null || (requester.phase !== "joined" && requester.phase !== "probing")) {
     mark(ctx, "sync.under-way", "a sync is under way already");
     return;
@@ -398,6 +431,9 @@ function onRequesterTimer(ctx: StepContext, what: string): void {
       return;
     case "ask":
       resendRangeRequest(ctx);
+      return;
+    case "pause":
+      goOnAfter(ctx, endPause(ctx, "its time is up"));
       return;
     case "patience":
       abandon(ctx, `nothing heard for ${timingOf(ctx).timeoutMs} ms`, timingOf(ctx).backoffMs);

@@ -2,10 +2,21 @@
  * Says what a node that copies another's store waits for.
  */
 import type { OpenWait, Wait } from "../base/waits.ts";
+import { pauseStatus } from "./pause.ts";
 import type { SyncState } from "./state.ts";
 
 /** The sync's wait, or nothing if this node copies no store. */
-export function syncWaits(state: SyncState): OpenWait[] {
+export function syncWaits(state: SyncState, monotonicMs: number): OpenWait[] {
+  const pause = pauseStatus(state.requester, monotonicMs);
+  if (pause?.isReached === true) {
+    const wait: Wait = {
+      reason: "sync-pause",
+      subject: pause.step,
+      from: [],
+      leftMs: pause.leftMs,
+    };
+    return [{ id: null, request: "store sync", wait }];
+  }
   const { phase, flag, isForced } = state.requester;
   const isSyncing = phase !== "joined" && (phase !== "probing" || flag !== null || isForced);
   return isSyncing ? [{ id: null, request: "store sync", wait: syncWait(state) }] : [];

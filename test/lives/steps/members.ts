@@ -178,6 +178,21 @@ export const memberSteps: readonly Step[] = [
     },
   },
   {
+    name: "step a node's store sync",
+    commands: ["debug sync pause", "debug sync resume"],
+    weight: 0.3,
+    async run(life, dice) {
+      needs(life.east.isWhole && (await life.has("debug sync pause")));
+      const { name } = pickMachine(dice, life.east.machines);
+      const step = dice.pick("step", ["probe", "clear", "ack", "consistent"]);
+      await life.cairn(`debug sync pause ${name} --after ${step} --for 30s`);
+      await life.cairn(`debug sync force ${name} --yes`);
+      await life.cairn(`debug sync resume ${name} --step`);
+      await life.cairn(`debug sync resume ${name}`);
+      await checkHealing(life);
+    },
+  },
+  {
     name: "finalize an upgrade",
     commands: ["node finalize"],
     weight: 0.5,

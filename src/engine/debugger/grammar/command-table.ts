@@ -171,6 +171,13 @@ const kv: readonly CommandMapping[] = [
   },
   { name: "kv status", verb: "paxos status", args: "[NODE]" },
   { name: "paxos trim", verb: "trim", service: "kv" },
+  {
+    name: "sync pause",
+    args: "NODE",
+    example: "c",
+    options: { "--after STEP": "after=$", "--for TIME": "for=$" },
+  },
+  { name: "sync resume", args: "NODE", example: "c", options: { "--step": "step" } },
   { name: "node list", verb: "paxos status" },
   {
     name: "node drain",

@@ -18,6 +18,7 @@ const PURPOSES: ReadonlyMap<string, string> = new Map(
     "x.probe": "decide from the answers to the probe",
     "x.retry": "try the sync again",
     "x.patience": "give up on a silent provider",
+    "x.pause": "end a pause that the operator has forgotten",
     "x.keep": "tell the provider that it is still here",
     "x.scan": "hash more of the copy",
     "x.walk": "compare more of the two stores",

@@ -19,7 +19,7 @@ import { type PaxosSim, paxosVerbs } from "../paxos/verbs.ts";
 import { paxosSubject, syncSubject } from "../subjects/store-subjects.ts";
 import { markNames } from "../topics/mark-names.ts";
 import { type Area, type Condition, defineArea } from "../verbs/area.ts";
-import { syncVerbs } from "./verbs.ts";
+import { syncUnlessDown, syncVerbs } from "./verbs.ts";
 
 /** The most versions that a world may begin with. Longer histories are built by a scenario's own writes. */
 const LAST_MAX = 10_000;
@@ -133,7 +133,7 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
     holds({ scenario }, argument) {
       const [node = "", phase = ""] = argument.split(",");
       checkPhase(requesterTransitions, phase);
-      return scenario.syncOf(node as NodeId)?.requester.phase === phase;
+      return syncUnlessDown(scenario, node as NodeId)?.requester.phase === phase;
     },
   },
   {
@@ -143,7 +143,7 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
     holds({ scenario }, argument) {
       const [node = "", phase = ""] = argument.split(",");
       checkPhase(providerTransitions, phase);
-      return [...(scenario.syncOf(node as NodeId)?.transfers.values() ?? [])].some(
+      return [...(syncUnlessDown(scenario, node as NodeId)?.transfers.values() ?? [])].some(
         (transfer) => transfer.phase === phase,
       );
     },
@@ -153,7 +153,9 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
     summary: "CHUNK(c,4): the node has that chunk, or a later one, on its disk",
     holds({ scenario }, argument) {
       const [node = "", number = "1"] = argument.split(",");
-      return (scenario.syncOf(node as NodeId)?.requester.durable?.number ?? 0) >= Number(number);
+      return (
+        (syncUnlessDown(scenario, node as NodeId)?.requester.durable?.number ?? 0) >= Number(number)
+      );
     },
   },
   leaseEnded,

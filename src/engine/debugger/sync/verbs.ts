@@ -1,6 +1,6 @@
 /**
- * Store sync verbs for scenarios and the REPL: show each node's status, and force a sync.
- * Everything else happens automatically.
+ * Store sync verbs for scenarios and the REPL: show each node's status, and force or pause
+ * a sync. Everything else happens automatically.
  */
 
 import { utf8 } from "../../base/bytes.ts";
@@ -8,13 +8,14 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized, sizeText } from "../../base/text.ts";
+import { timeSpanText } from "../../base/waits.ts";
 import { keyName } from "../../sim/paxos/world.ts";
 import type { ScriptedPaxos } from "../../sim/sync/scripted.ts";
 import { runNow } from "../../sim/world/steer.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
 import { KEY_BYTES_MAX } from "../../store/limits.ts";
 import { applyBatch } from "../../store/memory.ts";
-import { versionsIn } from "../../store/versions.ts";
+import { PAUSE_MS, type PauseCall, pauseCall, pauseStatus, pauseText } from "../../sync/pause.ts";
 import type { ProgressStatus } from "../../sync/progress.ts";
 import { syncRows } from "../../sync/records.ts";
 import type { SyncState } from "../../sync/state.ts";
@@ -24,9 +25,15 @@ import type { Verb } from "../verbs/area.ts";
 import { storeRows } from "./store-rows.ts";
 
 function syncAt(scenario: ScriptedPaxos, id: NodeId): SyncState {
+  const state = syncUnlessDown(scenario, id);
+  if (state === null) throw new EngineError("UNAVAILABLE", `${id} is down`);
+  return state;
+}
+
+/** A node's store sync, or null while it is down. Throws if the world has none. */
+export function syncUnlessDown(scenario: ScriptedPaxos, id: NodeId): SyncState | null {
   const state = scenario.syncOf(id);
-  if (state !== null) return state;
-  if (!scenario.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
+  if (state !== null || !scenario.isUp(id)) return state;
   throw new EngineError(
     "UNAVAILABLE",
     "this world has no synchronisation: make it with profile=default, or profile=seed",
@@ -54,13 +61,11 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
       const named = words.optionalNode("node");
       return (
         named === null ? scenario.nodeIds.filter((id) => scenario.isUp(id)) : [named]
-      ).flatMap((id) =>
-        explainSyncState(
-          syncAt(scenario, id),
-          { ...versionsIn(scenario.snapOf(id)), leader: scenario.stateOf(id)?.leader ?? null },
-          scenario.monotonicMs(id),
-        ),
-      );
+      ).flatMap((id) => {
+        const sync = syncAt(scenario, id);
+        const { first = 0, last = 0, leader = null } = scenario.stateOf(id) ?? {};
+        return explainSyncState(sync, { first, last, leader }, scenario.monotonicMs(id));
+      });
     },
   },
   {
@@ -107,6 +112,31 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
     },
   },
   {
+    name: "sync pause",
+    usages: ["NODE [after=STEP] [for=5m]"],
+    example: "sync pause c after=clear",
+    summary:
+      "pause a node's present or next sync after the step probe, clear, ack, last-chunk or consistent",
+    run({ scenario }, words) {
+      const id = words.node("node");
+      const call = pauseCall(words.key("after") ?? undefined, words.ms("for", PAUSE_MS));
+      words.done();
+      return changePause(scenario, id, call);
+    },
+  },
+  {
+    name: "sync resume",
+    usages: ["NODE [step]"],
+    example: "sync resume c step",
+    summary: "let a paused sync go on when time passes; with step, it pauses after the next step",
+    run({ scenario }, words) {
+      const id = words.node("node");
+      const isOneStep = words.flag("step");
+      words.done();
+      return changePause(scenario, id, { kind: "sync.resume", isOneStep });
+    },
+  },
+  {
     name: "sync spoil",
     usages: ["NODE KEY"],
     example: "sync spoil c k3",
@@ -120,6 +150,16 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
     },
   },
 ];
+
+function changePause(scenario: ScriptedPaxos, id: NodeId, call: PauseCall): readonly string[] {
+  const { requester } = syncAt(scenario, id);
+  return scenario.withTrace(() => {
+    scenario.world.request(id, call);
+    runNow(scenario.world);
+    const pause = pauseStatus(requester, scenario.monotonicMs(id));
+    return [pause === null ? `${id} has no pause` : pauseText(id, pause, requester.flag !== null)];
+  });
+}
 
 /**
  * Writes a wrong row with a valid checksum. Only a comparison with the provider's store can detect
@@ -139,22 +179,22 @@ function spoil(scenario: ScriptedPaxos, id: NodeId, name: string): string {
 function statusLines(scenario: ScriptedPaxos, id: NodeId): string[] {
   const state = scenario.syncOf(id);
   if (state === null) return [`${id}: ${scenario.isUp(id) ? "without synchronisation" : "down"}`];
-  const { phase, provider, synchronizing, floor, copy, provides, holds, rate, heldFrom } = statusOf(
-    state,
-    scenario.monotonicMs(id),
-  );
+  const { phase, provider, synchronizing, floor, pause, copy, provides, holds, rate, heldFrom } =
+    statusOf(state, scenario.monotonicMs(id));
   const copied =
     copy === null
       ? ""
       : `, ${copy.complete ? "every row" : pluralized(copy.chunks, copy.mode === "delta" ? "step" : "chunk")} of the snapshot at version ${copy.version} durable${progressText(copy.progress)}`;
   return [
     `${id}: ${phase}${provider === null ? "" : ` from ${provider}`}${synchronizing ? `, flag on, must reach version ${floor}` : ""}${copied}`,
+    ...(pause === null ? [] : [`  ${pauseText(id, pause, synchronizing)}`]),
     ...provides.map((each) => `  to ${each.to}: ${transferText(each)}`),
     ...(rate === null
       ? []
       : [`  sends at most ${sizeText(rate.bytesPerS)}/s${rate.isFloor ? ", the floor" : ""}`]),
     ...holds.map(
-      (hold) => `  holds for ${hold.for}: ${hold.phase}, versions from ${hold.lowest} on`,
+      (hold) =>
+        `  holds for ${hold.for}: ${hold.phase}, versions from ${hold.lowest} on, ${timeSpanText(hold.leftMs)} left unless renewed`,
     ),
     ...(heldFrom === 0 ? ["  leads newly: nothing is trimmed"] : []),
   ];

@@ -276,6 +276,8 @@ export const MARKS: Readonly<Record<string, string>> = {
   "sync.no-resume":
     "The provider cannot continue the requester's partial copy, so that starts over.",
   "sync.no-transfer": "The provider is asked about a transfer that is over.",
+  "sync.pause-over": "An operator's pause of a sync has ended, by a command or by itself.",
+  "sync.paused": "The requester stops after a step of its sync, as an operator has asked.",
   "sync.provider-aborts": "The provider ends a transfer, and tells the requester why.",
   "sync.refused": "A node refuses to provide its store.",
   "sync.requester-aborts": "The provider learns that the requester has ended the transfer.",

@@ -37,6 +37,7 @@ import { overlaysAt } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { KEEP_COUNT } from "../../paxos/trim.ts";
 import { acceptsKeys } from "../../store/keys.ts";
+import type { PauseCall } from "../../sync/pause.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { BIRTH_BYTES } from "../../wire/paxos-messages.ts";
@@ -86,6 +87,8 @@ export type Replica = ReplicaView &
     cutLinks(members: readonly NodeId[]): void;
     /** Requests a forced sync of this store. The sync rules decide whether it happens. */
     force(): Promise<Answer>;
+    /** Pauses this store's sync, or lets it go on. */
+    changePause(call: PauseCall): Promise<Answer>;
     /** The applied state, for watchers. */
     readonly store: AppliedStore & SnapshotProvider;
     /** Digests of the store, for remote comparisons. */
@@ -176,6 +179,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     voteless: () => (isRunning ? view.voteless() : null),
     cutLinks: (members) => links.cut(members),
     force: () => driver.request(CLIENT, { kind: "sync.force" }),
+    changePause: (call) => driver.request(CLIENT, call),
     store: applied,
     trees: new StoreTrees(applied),
     trace,

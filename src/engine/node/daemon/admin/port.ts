@@ -371,6 +371,7 @@ function operatorOf(parts: DaemonState, ask: CallReplica): ReplicaOperator {
   return {
     ask,
     force: () => mustBeClearable(disk, () => parts.isClosing).then(() => replica.force()),
+    changePause: replica.changePause,
     takeKeys: (reported, isDecided) => parts.members.takeKeys(reported, isDecided),
     checkAdded: (member) => config.checkAdded(member),
     checkRemoved: (id, mayLower) => {
