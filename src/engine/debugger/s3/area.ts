@@ -32,7 +32,14 @@ import { type Area, type Condition, defineArea, type Verb } from "../verbs/area.
 import { accessVerbs, signerIn } from "./access-verbs.ts";
 import { chunkLines, classIn, codingLines, damageFile, erasureVerbs } from "./erasure-verbs.ts";
 import { s3JobConditions } from "./jobs.ts";
-import { awaitOutcomes, bucketNamed, request, requestLine, withTrace } from "./requests.ts";
+import {
+  awaitOutcomes,
+  bucketNamed,
+  noteLines,
+  request,
+  requestLine,
+  withTrace,
+} from "./requests.ts";
 
 export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_024 * 1_024;
@@ -356,7 +363,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     run: ({ clients }, words) => {
       const lines = clients.requests
         .slice(-Number(words.next(/^[1-9]\d{0,3}$/) ?? 1))
-        .map(requestLine);
+        .flatMap((each) => [requestLine(each), ...noteLines(each)]);
       return lines.length === 0 ? ["no requests yet"] : lines;
     },
   },
