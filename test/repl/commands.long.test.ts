@@ -212,8 +212,9 @@ describe("a started request", () => {
   test("`queue` shows the periodic timers only on request", () => {
     const idle = new InMemory("world node; run 100ms");
     const [short, long] = ["queue", "queue all"].map((line) => idle.say(line).join("\n"));
-    expect(short).not.toMatch(/period\.|sweep|tick/);
+    expect(short).not.toMatch(/periodic-|sweep|tick/);
     expect(short).toMatch(/timer \S*elect.*also shows \d\d periodic timers/s);
-    expect(long).toContain("table.period.");
+    expect(long).toMatch(/timer table\.periodic-repair\.\d+ in \d+ms: repair chunks/);
+    expect(long?.match(/^\w: timer [^:\n]*$/gm)).toBeNull(); // each says what it is for
   });
 });

@@ -42,6 +42,9 @@ export type Host = {
 
 export const CALL_TIMEOUT_MS = DEAD_LINK_MS;
 
+/** The start of the names of timers for upkeep, which a resting node may fire late, together with others. */
+export const PERIODIC_PREFIX = "periodic-";
+
 /** Waits for `ms`. A wait of 0 only yields to other work. */
 export const sleep = (host: Pick<Host, "timer">, ms: number, name: string): Task =>
   until((done) => host.timer(ms, name, done));

@@ -1,69 +1,10 @@
 /**
- * Says what a timer is for. Its own name is short, and may hold the number of a core's part, the ID of
- * a transfer or a counter, as in `1.y.21cebc39bf85b165.expire`.
+ * Names a timer in the reports of events: by what it is for, and then by the name that traces show.
  */
-
-/** The purposes of timers, by their names without those numbers. */
-const PURPOSES: ReadonlyMap<string, string> = new Map(
-  Object.entries({
-    elect: "call an election if no leader is heard",
-    renew: "renew the followers' leases",
-    collect: "give up waiting for promises",
-    apply: "write the chosen versions to the store",
-    tell: "tell the followers what is chosen",
-    sweep: "fail the requests that have waited too long",
-    gather: "propose the writes that have gathered",
-    fetch: "ask again for missing versions",
-    handover: "give up the handover",
-    "x.probe": "decide from the answers to the probe",
-    "x.retry": "try the sync again",
-    "x.patience": "give up on a silent provider",
-    "x.keep": "tell the provider that it is still here",
-    "x.scan": "hash more of the copy",
-    "x.walk": "compare more of the two stores",
-    "x.ask": "ask again for a range of rows",
-    "y.hold": "ask the leader again not to trim",
-    "y.renew": "renew the hold on trimming",
-    "y.expire": "discard the sync of a silent requester",
-    "y.stall": "resend a chunk that has no ack",
-    "y.pack": "pack the next chunk",
-    "y.tree": "hash more of the snapshot",
-    "y.scan": "hash more of the snapshot",
-    "y.drain": "end the sync, and let trimming resume",
-    h: "resume trimming unless the hold is renewed",
-    ask: "give up waiting for the storage node's list",
-    peer: "give up waiting for a secondary",
-    pull: "give up waiting for entries",
-    put: "give up waiting for another storage node's copy",
-    swap: "give up waiting for the register",
-    cosign: "stop waiting for cosignatures",
-    publish: "stop waiting for the frontends",
-    "host.ask": "pass a request to its own Paxos",
-    "host.answer": "take an answer from its own Paxos",
-    "host.local": "take a message from itself",
-    "host.lane": "take a call from its other thread",
-    "host.send": "send what is queued",
-    "host.timeout": "give up waiting for an answer",
-    "host.tick": "check leases and resends",
-    "host.catalog": "look for new volumes",
-    "host.period": "do periodic work",
-    "host.buffer": "write a buffer that has not filled",
-    "host.read": "a read from the disk ends",
-    "host.write": "a write to the page cache ends",
-    "host.fsync": "an fsync ends",
-    "host.syncfs": "a sync of the file system ends",
-    "host.rename": "a rename ends",
-    "host.remove": "a file's removal ends",
-    "host.allocate": "an allocation of disk space ends",
-  }),
-);
+import { purposeOfTimer } from "../topics/timers.ts";
 
 /** A timer's purpose and its name, or only the name if the purpose is not listed. */
 export function timerText(timer: string): string {
-  const plain = timer
-    .replace(/^\d\./, "")
-    .replace(/^(?:volume|table|repair|join)\.([\w-]+)\.\d+$/, "host.$1")
-    .replace(/^(y|h|peer|pull|put)\.[^.]+/, "$1");
-  const purpose = PURPOSES.get(plain);
-  return purpose === undefined ? timer : `${purpose} (${timer})`;
+  const purpose = purposeOfTimer(timer);
+  return purpose === null ? timer : `${purpose} (${timer})`;
 }

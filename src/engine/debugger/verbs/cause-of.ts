@@ -7,7 +7,7 @@ import { type CausalLog, NO_CAUSE, type TracedEvent } from "../../sim/world/caus
 
 /** Timers that a healthy node arms again and again, whatever its clients do. */
 export const PERIODIC_TIMER =
-  /^((0\.)?(renew|sweep)|table\.period\.\d+|volume\.(tick|catalog)\.\d+|.*\.keep)$/;
+  /^((0\.)?(renew|sweep)|table\.periodic-.*|volume\.(tick|catalog)\.\d+|.*\.keep)$/;
 /** Matches the timers with which a simulated host passes a call between parts of one node. */
 const HANDOVER_TIMER = /^\w+\.(ask|answer|local)\.\d+$/;
 /** The ID of a volume's transaction, such as 1.2, or of a chunk, such as 3.0/1. */

@@ -24,9 +24,10 @@ import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
 import { nodeAmong, type VerbArgs } from "../grammar/words.ts";
 import type { StepWatcher } from "../steps/progress.ts";
+import { purposeOfTimer } from "../topics/timers.ts";
 import { collectTrace, type RunningSim, type Simulation, type Verb } from "./area.ts";
 import type { Breakpoints } from "./breaks.ts";
-import { PERIODIC_TIMER } from "./cause-of.ts";
+import { isTimer, PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
 import { slowVerb } from "./slow-verb.ts";
@@ -158,7 +159,9 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
       words.done();
       const frames = world.network.release(match);
       for (const frame of frames) world.courier.launch(frame, 0);
-      return [`released ${frames.length} ${matchText(match)}`];
+      const { kind, from, to } = match;
+      const what = kind === "*" ? pluralized(frames.length, "message") : `${frames.length} ${kind}`;
+      return [`released ${what}${from === "*" && to === "*" ? "" : ` ${from}→${to}`}`];
     },
   },
   {
@@ -222,10 +225,11 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     run({ world }, words) {
       const node = words.node("node");
       words.done();
-      return collectTrace(world, () => {
+      const lines = collectTrace(world, () => {
         world.startNode(node);
         runNow(world);
       });
+      return lines.filter((text) => world.trace.isVerbose || !isTimer({ text }));
     },
   },
   {
@@ -289,7 +293,10 @@ export function queueLines(world: AnyWorld, showsPeriodic = true): string[] {
   const armed = world.timers();
   const timers = armed
     .filter(({ timer }) => showsPeriodic || !PERIODIC_TIMER.test(timer))
-    .map(({ owner, timer, atMs }) => `${owner}: timer ${timer} ${whenText(atMs)}`);
+    .map(({ owner, timer, atMs }) => {
+      const purpose = purposeOfTimer(timer);
+      return `${owner}: timer ${timer} ${whenText(atMs)}${purpose === null ? "" : `: ${purpose}`}`;
+    });
   if (timers.length < armed.length)
     timers.push(
       `\`queue all\` also shows ${pluralized(armed.length - timers.length, "periodic timer")}`,

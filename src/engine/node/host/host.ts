@@ -5,7 +5,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
-import type { Host } from "../../host/host.ts";
+import { type Host, PERIODIC_PREFIX } from "../../host/host.ts";
 import type { MarkText } from "../../host/mark.ts";
 import { Future } from "../../host/task.ts";
 import { afterRest } from "../../os/beat.ts";
@@ -68,7 +68,10 @@ abstract class BareHost implements Omit<Host, "files"> {
       const immediate = setImmediate(run);
       return () => clearImmediate(immediate);
     }
-    const timer = setTimeout(name === "period" ? () => afterRest(run) : run, ms).unref();
+    const timer = setTimeout(
+      name.startsWith(PERIODIC_PREFIX) ? () => afterRest(run) : run,
+      ms,
+    ).unref();
     return () => {
       isCancelled = true;
       clearTimeout(timer);

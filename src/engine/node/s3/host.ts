@@ -226,7 +226,7 @@ export class S3Host {
     table.feed.logLine = (text) => hooks.logLine(text);
     this.deps = deps;
     this.table = table;
-    const settling = table.every(SETTLE_MS, () => table.diskMigrator.run());
+    const settling = table.every("disks", SETTLE_MS, () => table.diskMigrator.run());
     const audits = startAudits(this.gateway.servicesOf(table));
     for (const work of [...table.start(), settling, ...audits, ...table.startFeed()])
       toPromise(work).catch(fail);

@@ -28,7 +28,7 @@ export function startAuditWork(
     yield* relay.turn();
   }
   return [
-    table.every(() => (isNeeded ? RELAY_MS : IDLE_MS), turn),
-    table.every(IDLE_MS, () => recordOldVersions(deps, hash, retryAtMs)),
+    table.every("audit-relay", () => (isNeeded ? RELAY_MS : IDLE_MS), turn),
+    table.every("audit-adopt", IDLE_MS, () => recordOldVersions(deps, hash, retryAtMs)),
   ];
 }

@@ -19,7 +19,7 @@
 
 import { EngineError, withoutSubject } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { waitAtMost } from "../../host/host.ts";
+import { PERIODIC_PREFIX, waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
 import type { LogAccess } from "../../http/access.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
@@ -244,17 +244,17 @@ export class S3Node {
     return [
       spawn(repairer.loadFailures()),
       ...(deps.settings.gateway === "slaves-only"
-        ? [this.repeat(DEDICATE_MS, () => this.dedicateLeader())]
+        ? [this.repeat("dedication", DEDICATE_MS, () => this.dedicateLeader())]
         : []),
-      this.every(PROBE_DOWN_MS, () => placement.probe(down())),
-      this.every(PROBE_ALL_MS, () => placement.probe(deps.members())),
-      this.every(REPAIR_MS, () => this.repair()),
-      this.every(REPAIR_MS, () => this.check.run()),
-      this.every(REBALANCE_MS, () => this.rearrange()),
-      this.every(FLOOR_MS, () => this.chunkIds.raiseFloor()),
-      this.every(EARLY_COLLECT_MS, () => this.collectIfDue()),
-      this.every(EXPIRE_MS, () => this.expireAtLeader()),
-      this.every(Math.min(SCRUB_CHECK_MS, deps.settings.scrubPeriodMs), () =>
+      this.every("ping-down", PROBE_DOWN_MS, () => placement.probe(down())),
+      this.every("ping-all", PROBE_ALL_MS, () => placement.probe(deps.members())),
+      this.every("repair", REPAIR_MS, () => this.repair()),
+      this.every("refill", REPAIR_MS, () => this.check.run()),
+      this.every("rearrange", REBALANCE_MS, () => this.rearrange()),
+      this.every("floor", FLOOR_MS, () => this.chunkIds.raiseFloor()),
+      this.every("gc", EARLY_COLLECT_MS, () => this.collectIfDue()),
+      this.every("expiry", EXPIRE_MS, () => this.expireAtLeader()),
+      this.every("scrub", Math.min(SCRUB_CHECK_MS, deps.settings.scrubPeriodMs), () =>
         this.scrubber.run(
           () => this.collector.storedBytes,
           () => this.afterScrub(),
@@ -265,7 +265,7 @@ export class S3Node {
 
   /** Starts the background work of the feed of changes. Its futures reject only on a bug. */
   startFeed(): Future<void>[] {
-    return [this.every(FEED_TURN_MS, () => this.feed.turn()), this.feed.failed];
+    return [this.every("feed", FEED_TURN_MS, () => this.feed.turn()), this.feed.failed];
   }
 
   private readonly isGone = (node: NodeId): boolean => this.placement.isGone(node);
@@ -274,7 +274,7 @@ export class S3Node {
    * Runs `work` again and again, `periodMs` after its last run ended. Each run is a task of its own,
    * so that none is suspended in between: the REPL cannot checkpoint a generator.
    */
-  private repeat(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
+  private repeat(name: string, periodMs: PeriodMs, work: () => Task<void>): Future<void> {
     const failed = new Future<void>();
     function* turn(): Task<void> {
       try {
@@ -286,15 +286,15 @@ export class S3Node {
     }
     const wait = (): void => {
       const ms = typeof periodMs === "number" ? periodMs : periodMs();
-      this.deps.timer(ms, "period", () => spawnQueued(turn()));
+      this.deps.timer(ms, PERIODIC_PREFIX + name, () => spawnQueued(turn()));
     };
     wait();
     return failed;
   }
 
   /** Runs background work periodically, once the cluster uses S3. After an EngineError it tries again next time. */
-  every(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
-    return this.repeat(periodMs, () => this.orPostpone(work));
+  every(name: string, periodMs: PeriodMs, work: () => Task<void>): Future<void> {
+    return this.repeat(name, periodMs, () => this.orPostpone(work));
   }
 
   private *orPostpone(work: () => Task<void>): Task {

@@ -8,7 +8,7 @@ import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Topology } from "../../base/zones.ts";
-import { sleep } from "../../host/host.ts";
+import { PERIODIC_PREFIX, sleep } from "../../host/host.ts";
 import { Pipe, type PipeMessage } from "../../host/pipe.ts";
 import type { CursorStore } from "../../host/saved-cursor.ts";
 import { Future, type Task, TaskScope } from "../../host/task.ts";
@@ -48,7 +48,7 @@ export type AuditHooks = {
   answer(node: NodeId, snap: Snapshot, body: RequestOf<"chunk.log-add" | "chunk.log-find">): Answer;
 };
 
-const PERIODIC_TIMER = /^table\.period\./;
+const PERIODIC_TIMER = new RegExp(`^table\\.${PERIODIC_PREFIX}`);
 
 type Replica = Pick<ReplicaCore, "state" | "facts">;
 type NodeOptions = SimHostOptions<NodeRequest> & {
