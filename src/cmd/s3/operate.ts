@@ -13,6 +13,7 @@ import { requestEach, throwIfAllFailed } from "../../engine/client/cluster.ts";
 import { discoverCluster, listedCluster } from "../../engine/client/discover.ts";
 import type { AdminNode } from "../../engine/operations/admin-calls.ts";
 import { type NodeJobResult, runJob } from "../../engine/operations/s3-jobs.ts";
+import { chunkShortageOf } from "../../engine/s3/admin/shortage.ts";
 import { runOperation } from "../cli/operate.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -24,7 +25,7 @@ export const s3Status = command({
   name: "s3 status",
   summary: "Show each node's S3 gateway and chunk store, and the subscribers",
   details:
-    "Buckets and open uploads are counted up to 10,000. A chunk is under-replicated if it lacks a copy or a shard, also on a member that is gone, or if it is lost.",
+    "Buckets and open uploads are counted up to 10,000. A chunk is under-replicated if a copy or a shard of it is missing, was found damaged, or lies on a node that does not answer. That count is the whole cluster's, and warnings name its causes.",
   args: [],
   options: [],
   errors: ["UNAVAILABLE"],
@@ -44,13 +45,14 @@ export const s3Status = command({
       "transfers",
       "url",
     ] as const;
-    // Only the nodes that should have a file of a lost chunk know of it.
-    const lostCount = Math.max(0, ...answers.map(({ value }) => value?.lostChunks ?? 0));
+    const { chunkCount, causes } = chunkShortageOf(
+      answers.flatMap(({ value }) => value ?? []),
+      answers.filter(({ value }) => value === null).map(({ node }) => node.id),
+    );
     for (const { value } of answers)
       if (value?.underReplicated !== undefined)
-        Object.assign(value, { underReplicated: Math.max(value.underReplicated, lostCount) });
-    if (lostCount > 0)
-      ctx.logLine("warning: some objects are lost, and `cairn s3 scrub` names them");
+        Object.assign(value, { underReplicated: chunkCount });
+    for (const cause of causes) ctx.logLine(`warning: ${cause}`);
     const rows = answers.map(({ node, value, error }) =>
       value === null
         ? [node.id, "-", error.code]

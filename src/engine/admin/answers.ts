@@ -477,6 +477,10 @@ export const s3Status = {
   down: texts,
   /** The chunks of which this node has found too few intact files. 0.9.0 omits this. */
   lostChunks: optional(uint),
+  /** The files of this node that readers have reported, and that it has yet to check. */
+  suspects: optional(uint),
+  /** How many copies a chunk without shards should have. 0.9.0 omits this. */
+  copyCount: optional(uint),
   // This field and the counts below are present only if the node is ready.
   version: optional(uint),
   buckets: optional(uint),

@@ -164,6 +164,10 @@ test("a damaged shard is never served, and a scrub rebuilds it", async () => {
   await live.start("a", "b");
   await expectAllAt(a);
   expect((await live.run("status")).stdout).toContain("the weakest object survives no lost disk");
+  const { stdout, stderr } = await live.run("s3", "status", "--json");
+  expect(stderr).toMatch(/warning: \d+ chunks have files on c, which does not answer/);
+  expect(stdout).toMatch(/"underReplicated": ?[1-9]/);
+  expect(stdout).not.toMatch(/"underReplicated": ?0/);
 });
 
 test("an upload while a node is down becomes shards when it is back", async () => {

@@ -88,7 +88,7 @@ type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
   readonly missing: Health["missing"];
   readonly isMaster: boolean;
   readonly down: readonly string[];
-} & Record<"transfers" | "heldChunks" | "lostChunks" | "suspects", number>;
+} & Record<"transfers" | "heldChunks" | "lostChunks" | "suspects" | "copyCount", number>;
 
 /** The empty row counts of a node that is not ready. */
 const UNCOUNTED: Record<keyof Counts, undefined> = {
@@ -237,6 +237,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     heldChunks: table.lastCollect?.held.chunks ?? 0,
     lostChunks: table.repairer.failures(true).length,
     suspects: store.suspects.size,
+    copyCount: placement.copyCount,
     down: deps.members().filter((node) => placement.isDown(node)),
   };
 }
