@@ -4,6 +4,7 @@
  * others are read from a file.
  */
 
+import erasureSix from "../../fixtures/clusters/erasure-six.toml";
 import mergeLone from "../../fixtures/clusters/merge-lone.toml";
 import mergeThree from "../../fixtures/clusters/merge-three.toml";
 import mergeWide from "../../fixtures/clusters/merge-wide.toml";
@@ -11,6 +12,7 @@ import nodeThree from "../../fixtures/clusters/node-three.toml";
 import paxosThree from "../../fixtures/clusters/paxos-three.toml";
 import promotionThree from "../../fixtures/clusters/promotion-three.toml";
 import syncBehind from "../../fixtures/clusters/sync-behind.toml";
+import tableDedicated from "../../fixtures/clusters/table-dedicated.toml";
 import tableFour from "../../fixtures/clusters/table-four.toml";
 import volumeThree from "../../fixtures/clusters/volume-three.toml";
 import { EngineError } from "../engine/base/errors.ts";
@@ -37,6 +39,8 @@ const builtIn: ReadonlyMap<string, Table> = new Map(
     "table-four": tableFour,
     "promotion-three": promotionThree,
     "node-three": nodeThree,
+    "erasure-six": erasureSix,
+    "table-dedicated": tableDedicated,
   }),
 );
 

@@ -9,10 +9,11 @@ import type { ReplSession } from "./session.ts";
 
 export function menuLines(fixtures: readonly Fixture[]): string[] {
   const width = Math.max(0, ...fixtures.map(({ name }) => name.length));
+  const numberOf = (at: number): string => String(at + 1).padStart(3);
   return [
     "New here? Run `cairn tour` in your shell for guided tours.",
     "",
-    ...fixtures.map(({ name, about }, at) => `  ${at + 1}  ${name.padEnd(width)}  ${about}`),
+    ...fixtures.map(({ name, about }, at) => `${numberOf(at)}  ${name.padEnd(width)}  ${about}`),
     "",
     "Type a number or a name to open a cluster, or build your own with `world`.",
   ];

@@ -3,6 +3,7 @@
  * the title, the comments of each stanza explain that step, and a last stanza without verbs sums up.
  */
 import auditedPut from "../../fixtures/tours/audited-put.txt";
+import erasure from "../../fixtures/tours/erasure.txt";
 import founding from "../../fixtures/tours/founding.txt";
 import leaderDies from "../../fixtures/tours/leader-dies.txt";
 import lockFence from "../../fixtures/tours/lock-fence.txt";
@@ -53,6 +54,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   "stale-mirror": staleMirror,
   snapshot,
   "s3-leader-dies": s3LeaderDies,
+  erasure,
   "audited-put": auditedPut,
   repair,
   rehearse,

@@ -88,7 +88,15 @@ describe("fixtures", () => {
 
   test("they cover every kind of world", () => {
     const kinds = new Set(fixtures.map(({ worldLine }) => worldLine.split(" ")[1]));
-    expect([...kinds].sort()).toEqual(["merge", "node", "promotion", "sync", "table", "volume"]);
+    expect([...kinds].sort()).toEqual([
+      "erasure",
+      "merge",
+      "node",
+      "promotion",
+      "sync",
+      "table",
+      "volume",
+    ]);
   });
 
   async function lineOf(text: string): Promise<string> {

@@ -17,7 +17,7 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
         name: "fixture",
         optional: true,
         description:
-          "a built-in cluster (merge-lone, merge-three, merge-wide, node-three, paxos-three, promotion-three, sync-behind, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, the REPL offers these",
+          "a built-in cluster (erasure-six, merge-lone, merge-three, merge-wide, node-three, paxos-three, promotion-three, sync-behind, table-dedicated, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, the REPL offers these",
       },
     ],
     options: [

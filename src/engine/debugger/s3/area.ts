@@ -6,12 +6,14 @@
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
+import { NO_TOPOLOGY } from "../../base/zones.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
 import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
-import { chunkAt, codingIn, owedChunks } from "../../s3/metadata/chunk-table.ts";
+import { chunkAt } from "../../s3/metadata/chunk-table.ts";
 import { type Layout, nodesOf } from "../../s3/metadata/layout.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
-import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX } from "../../s3/metadata/schema.ts";
+import { reviewedRow } from "../../s3/metadata/review.ts";
+import { INLINE_BYTES_MAX, OBJECT_KEY_BYTES_MAX, rowKeys } from "../../s3/metadata/schema.ts";
 import { isBucketName } from "../../s3/protocol/request.ts";
 import { runAccessSeed } from "../../sim/access/seed.ts";
 import type { S3Clients } from "../../sim/s3/clients.ts";
@@ -26,16 +28,21 @@ import { S3Sim, type SentPut } from "../../sim/s3/simulation.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { nodeAmong, type VerbArgs } from "../grammar/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../grammar/zones.ts";
-import { s3Subject } from "../subjects/s3-subject.ts";
+import { s3Subject, UPKEEP_SUBJECTS } from "../subjects/s3-subject.ts";
 import { markNames } from "../topics/mark-names.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../verbs/area.ts";
 import { accessVerbs, signerIn } from "./access-verbs.ts";
-import { chunkLines, classIn, codingLines, damageFile, erasureVerbs } from "./erasure-verbs.ts";
+import { chunkLines, classIn, damageFile, erasureVerbs, storageLines } from "./erasure-verbs.ts";
 import { awaitOutcomes, bucketNamed, request, requestLine, withTrace } from "./requests.ts";
 
 export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_024 * 1_024;
 const LOAD_COUNT_MAX = 1_000;
+/** The nodes that the widest code, 4+2, needs. */
+const CODED_NODE_COUNT = 6;
+
+const worldUsage = (nodeCount: number): string =>
+  `[nodes=${nodeCount}] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0] ${ZONES_USAGE}`;
 
 export const readS3Settings = (words: VerbArgs): S3ClusterOptions["settings"] => ({
   blockBytes: BLOCK_BYTES,
@@ -44,7 +51,7 @@ export const readS3Settings = (words: VerbArgs): S3ClusterOptions["settings"] =>
 });
 
 function makeWorld(words: VerbArgs, coding?: S3ClusterOptions["coding"]): S3Sim {
-  const nodeCount = words.count("nodes", 3, MEMBERS_COUNT_MAX);
+  const nodeCount = words.count("nodes", coding ? CODED_NODE_COUNT : 3, MEMBERS_COUNT_MAX);
   if (nodeCount === 0) throw words.refuse(`nodes is 0, expected 1 to ${MEMBERS_COUNT_MAX}`);
   const sim = new S3Sim({
     seed: words.count("seed", 1),
@@ -55,6 +62,16 @@ function makeWorld(words: VerbArgs, coding?: S3ClusterOptions["coding"]): S3Sim 
       gateway: words.oneOf("gateway", ["all", "slaves-only"], "all"),
     },
   });
+  if (coding !== undefined) {
+    // Like a real new cluster, it has no older chunks that its leader would have to look through.
+    const { ids, paxos } = sim.cluster;
+    const rules = {
+      staying: ids,
+      places: NO_TOPOLOGY,
+      coding: { ...coding, blockBytes: BLOCK_BYTES },
+    };
+    paxos.foundingOps.push({ op: "put", key: rowKeys.chunkReview(), value: reviewedRow(rules) });
+  }
   sim.cluster.begin();
   placeInZones(sim.world, sim.cluster.ids, readZonesArg(words, nodeCount));
   sim.world.trace.recording = true;
@@ -159,12 +176,16 @@ function traffic({ cluster, clients }: S3Sim): string[] {
     const sum = (of: (id: NodeId) => number | undefined): number =>
       ids.reduce((total, id) => total + (of(id) ?? 0), 0);
     const moved = (id: NodeId) => cluster.nodeAt(id)?.table.store.traffic;
-    return `${name}: ${sum((id) => clients.served.get(id))} S3 requests, ${sum((id) => moved(id)?.writtenBytes)} chunk bytes written, ${sum((id) => moved(id)?.readBytes)} read`;
+    const requests = pluralized(
+      sum((id) => clients.served.get(id)),
+      "S3 request",
+    );
+    return `${name}: ${requests}, ${sum((id) => moved(id)?.writtenBytes)} chunk bytes written, ${sum((id) => moved(id)?.readBytes)} read`;
   };
   const followers = cluster.ids.filter((id) => id !== leader);
   return [
     ...(leader === null ? [] : [line(`leader ${leader}`, [leader])]),
-    line(`${followers.length} followers`, followers),
+    line(pluralized(followers.length, "follower"), followers),
   ];
 }
 
@@ -311,18 +332,9 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     usages: [""],
     example: "s3 status",
     summary:
-      "show the leader, each node's gateway, the chunks that lack copies or shards, and the codes",
+      "show the leader, each node's gateway, the chunks that the nodes know to lack copies or shards, and the codes",
     isReading: true,
-    run(sim) {
-      const rows = sim.cluster.rowsAt(sim.cluster.newest());
-      if (rows === null) return status(sim);
-      const owed = pluralized(owedChunks(rows, Number.POSITIVE_INFINITY).length, "chunk");
-      return [
-        ...status(sim),
-        `${pluralized(sim.buckets().length, "bucket")}; ${owed} with too few ${codingIn(rows) === null ? "copies" : "copies or shards"}`,
-        ...codingLines(rows),
-      ];
-    },
+    run: (sim) => [...status(sim), ...storageLines(sim)],
   },
   {
     name: "upload",
@@ -372,7 +384,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     name: "traffic",
     usages: [""],
     example: "traffic",
-    summary: "show the requests and object data that the leader and the followers have handled",
+    summary:
+      "show the requests and object data that the leader and the followers have handled; a node's bytes count from its last start",
     isReading: true,
     run: traffic,
   },
@@ -490,9 +503,7 @@ export const s3AreaSpec: Parameters<typeof defineArea<S3Sim>>[0] = {
   name: "table",
   summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
   example: "world table nodes=4",
-  usages: [
-    `[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0] ${ZONES_USAGE}`,
-  ],
+  usages: [worldUsage(3)],
   service: "s3",
   makeWorld: (words) => makeWorld(words),
   verbs: [...s3Verbs, lsVerb],
@@ -530,6 +541,8 @@ export const erasureArea: Area = defineArea({
   name: "erasure",
   summary: "the same service with erasure coding on: shards, classes and conversions",
   example: "world erasure nodes=6",
+  usages: [worldUsage(CODED_NODE_COUNT)],
+  subjects: (sim) => [s3Subject(sim), ...UPKEEP_SUBJECTS],
   makeWorld: (words) => makeWorld(words, { isStandardCoded: true }),
   runSeed: runErasureSeed,
 });

@@ -5,13 +5,16 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
+import { ALIVE } from "../../http/health.ts";
+import type { CodingSummary } from "../../s3/admin/coding-summary.ts";
+import { s3StatusOf } from "../../s3/admin/routes.ts";
+import { chunkShortageOf } from "../../s3/admin/shortage.ts";
 import { fileOf } from "../../s3/chunks/blocks.ts";
 import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
-import { chunkAt, codingIn, codingTotalsIn } from "../../s3/metadata/chunk-table.ts";
+import { chunkAt, codingIn } from "../../s3/metadata/chunk-table.ts";
 import { chunkOfFile, codeName, codeOf, shardIdOf } from "../../s3/metadata/codes.ts";
 import { filesOn, type Layout } from "../../s3/metadata/layout.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
-import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { type Chunk, type ChunkId, chunkName, type Shard } from "../../s3/metadata/schema.ts";
 import { bucketOf } from "../../sim/s3/cluster.ts";
 import { layoutText } from "../../sim/s3/layout-text.ts";
@@ -28,19 +31,35 @@ export function classIn(words: VerbArgs): { readonly isReduced?: boolean } {
   return { isReduced: words.oneOf("class", ["standard", "reduced"], "standard") === "reduced" };
 }
 
-/** The line of `s3 status` about codes. A cluster that cannot have shards yet has none. */
-export function codingLines(rows: S3Rows): string[] {
-  const coding = codingIn(rows);
-  if (coding === null) return [];
-  const { codes, unconverted } = codingTotalsIn(rows);
-  const parts = [
-    `coding is ${coding.isStandardCoded ? "on" : "off"} for the standard class`,
-    ...codes
-      .filter(({ count }) => count > 0)
-      .map((each) => `${pluralized(each.count, "chunk")} in ${codeName(codeOf(each))}`),
-    `${unconverted.count} to convert`,
+/** The lines of `s3 status` about buckets, chunks and codes, from the statuses that real nodes would give. */
+export function storageLines(sim: S3Sim): string[] {
+  const { cluster, world } = sim;
+  const rows = cluster.rowsAt(cluster.newest());
+  if (rows === null) return [];
+  const statuses = cluster.ids.flatMap((id) => {
+    const node = cluster.nodeAt(id);
+    if (node === null || world.node(id).paused) return [];
+    const health = { ...ALIVE, ready: node.isWhole };
+    return s3StatusOf(node.table, { url: null, health, isSecretWrong: false });
+  });
+  const silent = cluster.ids.filter((id) => !statuses.some((status) => status.id === id));
+  const { chunkCount, causes } = chunkShortageOf(statuses, silent);
+  const mayHaveShards = codingIn(rows) !== null;
+  const coding = statuses.find(({ id }) => id === cluster.newest())?.coding;
+  return [
+    `${pluralized(sim.buckets().length, "bucket")}; ${pluralized(chunkCount, "chunk")} with too few ${mayHaveShards ? "copies or shards" : "copies"}`,
+    ...causes,
+    ...(mayHaveShards && coding !== undefined ? [codingLine(coding)] : []),
   ];
-  return [parts.join("; ")];
+}
+
+function codingLine({ isStandardCoded, codes, unconverted, isReviewing }: CodingSummary): string {
+  return [
+    `coding is ${isStandardCoded ? "on" : "off"} for the standard class`,
+    ...codes.map((code) => `${pluralized(code.chunks, "chunk")} in ${codeName(codeOf(code))}`),
+    ...(isReviewing && unconverted.chunks === 0 ? [] : [`${unconverted.chunks} to convert`]),
+    ...(isReviewing ? ["the leader is looking for chunks to convert"] : []),
+  ].join("; ");
 }
 
 function firstChunkOf({ cluster }: S3Sim, bucket: string, key: string): Chunk {

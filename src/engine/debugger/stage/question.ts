@@ -18,6 +18,7 @@ export type Question = {
 export const ROLES = [
   ...["requester", "provider", "leader", "master", "follower", "primary", "secondary"],
   ...["storage", "frontend", "owner", "mirror", "gateway", "sender", "receiver"],
+  ...["repairer", "converter"],
 ];
 const OF_MESSAGE = /\b(sender|receiver)\b/;
 /** The verbs that act on one message. Unless they name it, that is the next to arrive. */

@@ -45,6 +45,7 @@ const step = (
 
 const BY_REQUESTER = { by: "requester" };
 const BY_PROVIDER = { by: "provider" };
+const FILE_STORED = /^(arm:table\.rename|commit:small)/;
 
 // biome-ignore format: a table reads best with one step in each line
 export const SYNC_DESIGN: Design = {
@@ -109,11 +110,34 @@ export const S3_DESIGN: Design = {
   title: "tabled's forwarded write",
   steps: [
     step("stream", /^send:chunk\.write/, "the gateway streams the data to chunk stores", { casts: "gateway", opens: true }),
-    step("store", /^(arm:table\.rename|commit:small)/, "a chunk store has synced all of it"),
+    step("store", FILE_STORED, "a chunk store has synced all of it"),
     step("forward", /^send:paxos\.call/, "the gateway forwards the metadata to the leader", { by: "gateway", needs: 2 }),
     step("propose", /^send:paxos\.begin/, "the leader proposes it", { needs: 2 }),
     step("accept", /^answer:paxos\.accept/, "a follower accepts it", { needs: 4 }),
     step("commit", /^(answer:(paxos\.result|table\.done)|send:paxos\.commit)/, "it is chosen, and the leader answers the gateway", { needs: 5 }),
+  ],
+};
+
+// biome-ignore format: a table reads best with one step in each line
+export const REPAIR_DESIGN: Design = {
+  name: "repair",
+  title: "The repair of a shard or a copy",
+  steps: [
+    step("detect", /^mark:table\.bad-copy/, "a node finds its own file damaged or missing", { casts: "repairer", opens: true }),
+    step("gather", /^send:chunk\.read/, "it reads the chunk's other files", { by: "repairer" }),
+    step("rebuild", FILE_STORED, "it has computed its file again, and synced it", { by: "repairer", needs: 2 }),
+    step("restore", /^mark:table\.repaired/, "the file is in its place, with no commit", { by: "repairer", needs: 3 }),
+  ],
+};
+
+// biome-ignore format: a table reads best with one step in each line
+export const CONVERSION_DESIGN: Design = {
+  name: "conversion",
+  title: "A node's part in converting a chunk",
+  steps: [
+    step("plan", /^mark:table\.converts/, "a node owes a file of a chunk that the leader has marked", { casts: "converter", opens: true }),
+    step("build", FILE_STORED, "it has built that file from the old form, and synced it", { by: "converter" }),
+    step("list", /^mark:table\.copied/, "the leader lists it, and with the last drops the old form", { by: "converter" }),
   ],
 };
 
@@ -128,4 +152,12 @@ export const PAXOS_DESIGN: Design = {
   ],
 };
 
-export const DESIGNS = [SYNC_DESIGN, MERGE_DESIGN, VOLUME_DESIGN, S3_DESIGN, PAXOS_DESIGN];
+export const DESIGNS = [
+  SYNC_DESIGN,
+  MERGE_DESIGN,
+  VOLUME_DESIGN,
+  S3_DESIGN,
+  PAXOS_DESIGN,
+  REPAIR_DESIGN,
+  CONVERSION_DESIGN,
+];

@@ -20,7 +20,7 @@ import { S3Probe } from "../../sim/probes/s3.ts";
 import { liveChunks } from "../../sim/s3/checkers.ts";
 import { outcomeText } from "../../sim/s3/replies.ts";
 import type { S3Sim } from "../../sim/s3/simulation.ts";
-import { S3_DESIGN } from "../steps/designs.ts";
+import { CONVERSION_DESIGN, REPAIR_DESIGN, S3_DESIGN } from "../steps/designs.ts";
 import { type Fact, factsOf } from "./facts.ts";
 import { fateOf, type HeldKey } from "./fates.ts";
 import {
@@ -101,6 +101,19 @@ function chunkFacts(s3: S3Sim, rows: S3Rows): Fact[] {
   );
   return [...garbage, ...short];
 }
+
+/** Repairs and conversions add only their steps, since `s3Subject` has the clients and the facts. */
+export const UPKEEP_SUBJECTS: readonly Subject[] = [REPAIR_DESIGN, CONVERSION_DESIGN].map(
+  (design) => ({
+    design,
+    roles: () => ({}),
+    probes: () => [],
+    work: () => [],
+    isSettled: () => true,
+    facts: () => [],
+    sumsUp: () => false,
+  }),
+);
 
 export function s3Subject(s3: S3Sim): Subject {
   const { paxos } = s3.cluster;

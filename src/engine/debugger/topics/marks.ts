@@ -302,6 +302,7 @@ export const MARKS: Readonly<Record<string, string>> = {
   "table.clock-moved":
     "The leader has refused a command's date, so the sender has asked the voters for the time again.",
   "table.collected": "Garbage collection deletes this node's copy of a chunk.",
+  "table.converts": "A node is about to build its file of the form that a chunk should have.",
   "table.copied": "A node has made a new copy or shard of a chunk, and is now listed as a holder.",
   "table.decoded": "A reader computes blocks of a chunk from the other shards of their stripe.",
   "table.fallback":

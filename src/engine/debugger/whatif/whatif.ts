@@ -29,7 +29,7 @@ export const whatIfVerb: VerbInfo = {
   usages: ["FAULT during VERBS [each=step|message] [--json]", "open NUMBER"],
   example: "whatif crash secondary during log add count=1; round",
   summary:
-    "play the rest of the line once for each of its `steps`, or each message, with the fault at that place, and show how each run ends differently from the one without it: errors, lost writes, laggards and garbage; reads at the end of the line come after the `outcome`, and the world stays as it is. FAULT is any verbs, such as `crash a; start a`, `partition a` or a bare `drop`, and may name a role: requester, provider, leader, follower, primary, secondary, storage, frontend, owner, mirror, gateway, sender or receiver; open goes to the world of a row",
+    "play the rest of the line once for each of its `steps`, or each message, with the fault at that place, and show how each run ends differently from the one without it: errors, lost writes, laggards and garbage; reads at the end of the line come after the `outcome`, and the world stays as it is. FAULT is any verbs, such as `crash a; start a`, `partition a` or a bare `drop`, and may name a role: requester, provider, leader, follower, primary, secondary, storage, frontend, owner, mirror, gateway, repairer, converter, sender or receiver; open goes to the world of a row",
 };
 
 /** Only this many messages get a row. */

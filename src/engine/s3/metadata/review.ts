@@ -51,9 +51,12 @@ export function beginCoding(rows: S3Rows, blockBytes: number): void {
   markReviewed(rows, layoutRulesIn(rows));
 }
 
-/** Records that the marks of all chunks are right under these rules. */
+/** The row which says that the marks of all chunks are right under these rules. */
+export const reviewedRow = (rules: LayoutRules): Uint8Array =>
+  chunkReviewRow.encode({ basis: basisOf(rules), from: null });
+
 export function markReviewed(rows: S3Rows, rules: LayoutRules): void {
-  rows.put(rowKeys.chunkReview(), chunkReviewRow.encode({ basis: basisOf(rules), from: null }));
+  rows.put(rowKeys.chunkReview(), reviewedRow(rules));
 }
 
 /** Begins to give a class to the versions that a bucket has had before `stamp`. */

@@ -8,6 +8,7 @@ import type { NodeId } from "../../../base/ids.ts";
 import { sleep } from "../../../host/host.ts";
 import { forEachTask, type Task } from "../../../host/task.ts";
 import { codingIn } from "../../metadata/chunk-table.ts";
+import { codeName } from "../../metadata/codes.ts";
 import { SPREADS_FORMAT, s3FormatOf } from "../../metadata/format.ts";
 import {
   type Form,
@@ -20,7 +21,14 @@ import {
 } from "../../metadata/layout.ts";
 import { isReviewDue } from "../../metadata/review.ts";
 import { nextRowKey, type S3Rows } from "../../metadata/rows.ts";
-import { type Chunk, type ChunkId, keyParts, prefixes, rowKeys } from "../../metadata/schema.ts";
+import {
+  type Chunk,
+  type ChunkId,
+  chunkName,
+  keyParts,
+  prefixes,
+  rowKeys,
+} from "../../metadata/schema.ts";
 import { isSpreadWalkDue } from "../../metadata/spreads.ts";
 import { commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Placement } from "../placement.ts";
@@ -190,6 +198,11 @@ export class Converter {
       } else if (this.admit(facts, chunk, plan, pass)) {
         own.set(chunk.id, added.find(({ node }) => node === deps.self)?.id ?? null);
         pass.hasWork = true;
+        if (own.get(chunk.id))
+          deps.mark(
+            "table.converts",
+            `takes part in converting ${chunkName(chunk.id)} to ${codeName(form)}`,
+          );
       }
     }
     // The surplus goes first, since the new files may need its space.
