@@ -131,7 +131,7 @@ test("a search that finds nothing says what it covered, and keeps to its limits"
   ]);
   expect(ask("search broken states=100")).toEqual([
     expect.stringContaining("ended at the limit states=100"),
-    expect.stringMatching(/every way of up to 0 lines .*, and some of up to 8$/),
+    "it tried waiting for 3s, and some ways of up to 8 lines",
     "TIMEOUT",
   ]);
   expect(ask("search broken states=0")[1]).toBe("it has not finished any way");

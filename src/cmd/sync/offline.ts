@@ -3,6 +3,7 @@
  * directory's, chunk by chunk and without a network. It is meant for a first copy when the link is
  * slow, or for a node that has no provider.
  */
+import { pluralized } from "../../engine/base/text.ts";
 import { command } from "../cli/spec.ts";
 import { resolveNodeDir } from "../store/open.ts";
 
@@ -75,7 +76,7 @@ export const syncOffline = command({
       );
     await ctx.answer(
       { ...plan, ...done },
-      `${plan.to.id} is equal to ${plan.from.id} at ${done.version}: ${done.chunks} chunks, ${done.bytes} bytes, digest ${done.digest}`,
+      `${plan.to.id} is equal to ${plan.from.id} at ${done.version}: ${pluralized(done.chunks, "chunk")}, ${done.bytes} bytes, digest ${done.digest}`,
     );
   },
 });

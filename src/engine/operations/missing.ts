@@ -3,6 +3,7 @@
  * disk space, a leader, or an operator if there is no leader and this disk may not vote. It only
  * formats the state that the replica reports.
  */
+import { pluralized } from "../base/text.ts";
 import type { PendingStep } from "../http/health.ts";
 import type { SyncStatus } from "../sync/status.ts";
 import type { ReplicaView } from "./replica-view.ts";
@@ -76,7 +77,9 @@ export function pendingStepsOf(
 
 function syncStep({ phase, provider, copy }: SyncStatus): PendingStep {
   const copied =
-    copy === null ? "" : `, ${copy.chunks} chunks of its version ${copy.version} are here`;
+    copy === null
+      ? ""
+      : `, ${pluralized(copy.chunks, "chunk")} of its version ${copy.version} ${copy.chunks === 1 ? "is" : "are"} here`;
   const replayed =
     phase === "replaying" && copy !== null
       ? `, and versions up to ${copy.replayedTo} of ${Math.max(copy.replayedTo, copy.newest)}`

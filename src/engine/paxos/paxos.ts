@@ -207,10 +207,11 @@ function onStart(ctx: StepContext) {
   if (snap.get("local", localKeys.synchronizing()) !== undefined)
     return setPaxosPhase(ctx, "syncing");
   checkFormats(ctx.services, snap);
+  const versions = state.last === 0 ? "no versions" : `versions ${state.first} to ${state.last}`;
   mark(
     ctx,
     "paxos.starts",
-    `has versions ${state.first} to ${state.last}, and ${pluralized(state.votes.accepted.size, "undecided proposal")}`,
+    `has ${versions}, and ${pluralized(state.votes.accepted.size, "undecided proposal")}`,
   );
   // Sent before any other request, so that peers can discard replies from our previous process.
   announceReturn(ctx, true);

@@ -4,9 +4,11 @@
  * The last chunk carries the root. It then answers the requester's remaining requests. Only the
  * transfer's own messages keep it alive.
  */
+
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { recordBulkAck, windowBytes } from "../base/progress.ts";
+import { pluralized } from "../base/text.ts";
 import { addDigestRow, finishDigest } from "../store/digest.ts";
 import { requireAllRows } from "../store/steps.ts";
 import { batchOf, recentBatches, replicatedOf, versionRangeOf } from "../store/versions.ts";
@@ -196,7 +198,7 @@ export function onStall(ctx: StepContext, transfer: Transfer): void {
   mark(
     ctx,
     "sync.sent-again",
-    `${transfer.inFlight.size} chunks from ${transfer.acked + 1} on are sent again`,
+    `sends ${pluralized(transfer.inFlight.size, "chunk")} again, from number ${transfer.acked + 1} on`,
   );
   for (const chunk of transfer.inFlight.values())
     sendChunk(ctx, transfer, chunk, packChunk(view, chunk.lo, transfer.limits, () => {}).batch);

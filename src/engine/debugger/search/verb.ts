@@ -81,7 +81,7 @@ export function answerSearch(
       message,
       isComplete || search.coveredDepth < 0
         ? covered
-        : `${covered}, and some of up to ${limits.depth}`,
+        : `${covered}, and some ways of up to ${pluralized(limits.depth, "line")}`,
       `its requests and steps: ${work.map(({ line }) => line).join("; ") || "none"}`,
       "its other lines: run, deliver, delay, start, resume, heal, release; as faults: crash, reboot, partition, hold, drop",
     ],
@@ -91,6 +91,7 @@ export function answerSearch(
 
 function coverageText({ coveredDepth, limits }: Search, waitMs: number): string {
   if (coveredDepth < 0) return "it has not finished any way";
+  if (coveredDepth === 0) return `it tried waiting for ${formatDuration(waitMs)}`;
   const lines = pluralized(coveredDepth, "line");
   return `it tried every way of up to ${lines} with at most ${pluralized(limits.faultCount, "fault")}, each followed by ${formatDuration(waitMs)}`;
 }

@@ -44,7 +44,7 @@ const hasShards = ({ coded = 0 }: MemberChunkCount): boolean => coded > 0;
 const countedText =
   (id: string) =>
   ({ chunks }: MemberChunkCount): string =>
-    `${chunks} chunks of ${id} counted`;
+    `${pluralized(chunks, "chunk")} of ${id} counted`;
 
 /** Says what happens to a leaving member's chunks first, or returns null if nothing does. */
 export function chunkMoveText(census: MemberChunkCount): string | null {
@@ -156,11 +156,13 @@ export function* moveChunks(
   let [untilMs, leastCount] = [0, Number.POSITIVE_INFINITY];
   for (;;) {
     const progress = ({ copied }: JobReport<"relieve">): string =>
-      `${copied} chunks of ${id} copied`;
+      `${pluralized(copied, "chunk")} of ${id} copied`;
     const ran = yield* runJob(others, { name: "relieve", node: id }, progress);
     const failing = ran.flatMap(({ node, result }) => {
       if (result instanceof EngineError) return [`${node.id}: ${result.message}`];
-      return result.failed > 0 ? [`${node.id} could not copy ${result.failed} chunks`] : [];
+      return result.failed > 0
+        ? [`${node.id} could not copy ${pluralized(result.failed, "chunk")}`]
+        : [];
     });
     const census = yield* countChunksOn(others, id);
     const { short, shortBytes, last } = census;

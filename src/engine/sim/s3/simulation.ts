@@ -92,7 +92,7 @@ export class S3Sim {
       const report = { versions: 0, uploads: 0 };
       yield* table.prepareCollect(report);
       onExpired?.(report.uploads);
-      return `${report.uploads} uploads expired`;
+      return `${pluralized(report.uploads, "upload")} expired`;
     });
   }
 

@@ -152,8 +152,10 @@ export function onCosignReply(
   snap: Snapshot,
 ): DistEffect[] {
   const secondary = state.cosignRequests.get(requestId);
-  if (secondary === undefined || isPublishing(state))
-    return [{ kind: "mark", name: "sign.late-answer" }];
+  if (secondary === undefined || isPublishing(state)) {
+    const text = `publishes already, so it does without the cosignature of ${secondary ?? "a secondary"}`;
+    return [{ kind: "mark", name: "sign.late-answer", text }];
+  }
   state.cosignRequests.delete(requestId);
   if (body !== "lost" && body.kind === "backup.cosigned") takeLine(state, secondary, body);
   else if (body !== "lost" && body.kind === "refused" && body.code !== "LOG_NOT_VERIFIED")

@@ -460,7 +460,12 @@ function listAgain(
     );
   const marks: FetchEffect[] = [];
   if (born !== state.born)
-    marks.push(markEffect("fetch.other-disk", `${storage} lists as ${born} after ${state.born}`));
+    marks.push(
+      markEffect(
+        "fetch.other-disk",
+        `${storage} has started again, so its unsigned entries are listed anew (its list ${born} follows ${state.born})`,
+      ),
+    );
   if (lastSeq < nextSeq) {
     marks.push(markEffect("fetch.regressed", `${storage}: ${lastSeq} below ${nextSeq}`));
     state.notes.push(

@@ -421,7 +421,7 @@ function onSettle(
   const { self } = state.config;
   const beyond = `${self} has listed entries below ${state.listedSeq}, asked to settle below ${settledSeq}`;
   if (born !== state.born) {
-    const text = `${self} lists as ${state.born}, asked to settle entries below ${settledSeq} of ${born}`;
+    const text = `ignores that the entries below ${settledSeq} are signed: that was meant for its list ${born}, and it now has ${state.born}`;
     return [
       ...(settledSeq > state.storedSeq ? [markEffect("storage.settle-beyond", beyond)] : []),
       markEffect("storage.settle-other-disk", text),
