@@ -151,20 +151,21 @@ export function parseLine(text: string, lineNumber = 1): ScenarioLine {
   };
 }
 
-/** Parses the commands of one line, which `; ` separates. */
+/** Parses the commands of one line, which `; ` separates. Right after a verb's name, `;` needs no space. */
 export function parseCalls(line: string, lineNumber = 1): VerbCall[] {
   const calls: Word[][] = [[]];
   let at = 0;
+  let wordEnd = -1;
   while (at < line.length) {
     if (/\s/.test(line[at] as string)) at++;
-    else if (line[at] === ";" && endsWord(line, at + 1)) {
+    else if (line[at] === ";" && (at === wordEnd || endsWord(line, at + 1))) {
       if (takesRestOfLine(calls.at(-1) ?? [])) calls.at(-1)?.push(SEPARATOR);
       else calls.push([]);
       at++;
     } else {
-      const { word, end } = readWord(line, at, lineNumber);
+      const { word, end } = readWord(line, at, lineNumber, calls.at(-1)?.length === 0);
       calls.at(-1)?.push(word);
-      at = end;
+      [at, wordEnd] = [end, end];
     }
   }
   for (const call of calls) {
@@ -209,15 +210,22 @@ const endsWord = (line: string, at: number): boolean =>
   at >= line.length || /\s/.test(line[at] as string);
 
 /**
- * A word ends at a space, or at a `;` before a space. Quoting hides both, and `=`. A lone
- * apostrophe inside a word is a letter, as in `it's`.
+ * A word ends at a space, or at a `;` before a space, and a verb's name at any `;`. Quoting hides these,
+ * and `=`. A lone apostrophe inside a word is a letter, as in `it's`.
  */
-function readWord(line: string, start: number, lineNumber: number): { word: Word; end: number } {
+function readWord(
+  line: string,
+  start: number,
+  lineNumber: number,
+  isVerb: boolean,
+): { word: Word; end: number } {
+  const isSeparator = (at: number): boolean =>
+    line[at] === ";" && (isVerb || endsWord(line, at + 1));
   let key: string | null = null;
   let value = "";
   let isQuoted = false;
   let at = start;
-  while (at < line.length && !endsWord(line, at) && !(line[at] === ";" && endsWord(line, at + 1))) {
+  while (!endsWord(line, at) && !isSeparator(at)) {
     const isQuote = line[at] === '"' || line[at] === "'";
     const quoted = isQuote ? readQuoted(line, at) : null;
     if (quoted !== null) {

@@ -34,7 +34,7 @@ export type HelpContext = {
 /** The verbs of each group. The other verbs of an area go to their service, or else to `cluster`. */
 const GROUPS: Readonly<Record<string, string>> = {
   ...Object.fromEntries([...SERVICES, "cluster"].map((group) => [group, ""])),
-  look: "status state steps queue trace show why cost events diagram diff ls cat",
+  look: "status waiting state steps queue trace show why cost events diagram diff ls cat",
   time: "step run sleep wait continue break back forward undo redo goto commands schedule",
   messages: "deliver drop dup delay hold release",
   faults:
@@ -62,7 +62,7 @@ const GENERAL_TOPICS: Readonly<Record<string, (offered: HelpContext) => readonly
   service: (offered) => SERVICES.flatMap((group) => groupHelp(offered, group)),
   syntax: () => SYNTAX,
   fixtures: ({ areas }) => fixtureLines(areas),
-  conditions: (offered) => forEachArea(offered, ({ conditions }) => conditions.map(summaryLine)),
+  conditions: conditionLines,
   steps: ({ designs }) => designs.flatMap((design) => stepLines(design)),
   states: (offered) => forEachArea(offered, stateLines),
   tour: () => ["leave the REPL and run `cairn tour` for guided tours of the protocols"],
@@ -171,8 +171,6 @@ export function explainBadCall(offered: HelpContext, call: VerbCall): string {
     return `\`${name === "cairn" ? name : `cairn ${name}`}\` runs in your shell: type \`exit\` first`;
   if (isCommand) return `${name} is not simulated: ${LIVE_HINT}`;
   if (USUAL_VERBS.has(name)) return `unknown verb ${name}`;
-  if (name.includes(";"))
-    return `unknown verb ${name}: a space must follow the \`;\` between two verbs`;
   return `unknown verb ${name}${advice(name, verbs.map(firstWord), "")}`;
 }
 
@@ -210,13 +208,27 @@ function verbIndex(offered: HelpContext): string[] {
   );
 }
 
+/** The worlds that help lists. One that differs from another only in its seeds is left to `help world`. */
+const listedAreas = (areas: readonly Area[]): Area[] =>
+  areas.filter((area, at) => areas.findIndex(({ verbs }) => verbs === area.verbs) === at);
+
+/** The present world's conditions with their meanings, or else the names of those of each world. */
+function conditionLines({ area, areas }: HelpContext): string[] {
+  if (area !== null) return area.conditions.map(summaryLine);
+  return [
+    "The conditions of each world, for `run until=`. `help NAME` explains one.",
+    ...listedAreas(areas).flatMap(({ name, conditions }) =>
+      wrapList(name, [...new Set(conditions.map((each) => each.name))]),
+    ),
+  ];
+}
+
 /** The top-level help, which fits on a screen of 24 lines. */
 function overview(offered: HelpContext): string[] {
   const groups = Object.keys(GROUPS).filter((group) => verbsOf(offered, group).length > 0);
-  // A world that differs from another only in its seeds is left to `help world`.
-  const worlds = offered.areas
-    .filter((area, at, all) => all.findIndex(({ verbs }) => verbs === area.verbs) === at)
-    .map(({ name, summary }) => `${`world ${name}`.padEnd(15)} ${summary}`);
+  const worlds = listedAreas(offered.areas).map(
+    ({ name, summary }) => `${`world ${name}`.padEnd(15)} ${summary}`,
+  );
   return [
     ...(offered.area === null
       ? ["Begin with a world, which adds its own verbs:", ...worlds]
@@ -273,7 +285,7 @@ function generalHelp(offered: HelpContext, topic: string): readonly string[] {
 /** The lines of the current area; without a world, those of each area under its name. */
 function forEachArea({ area, areas }: HelpContext, linesOf: (area: Area) => string[]): string[] {
   if (area === null)
-    return areas.flatMap((each) => {
+    return listedAreas(areas).flatMap((each) => {
       const lines = linesOf(each).map((line) => `  ${line}`);
       return lines.length === 0 ? [] : [`world ${each.name}:`, ...lines];
     });

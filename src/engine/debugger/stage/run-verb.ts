@@ -189,7 +189,6 @@ function followOutput(
   const lines = (): string[] => {
     if (chosen === "all") return trace.since(position);
     const wanted = [...shown].sort(([left], [right]) => left - right).map(([, line]) => line);
-    if (chosen === "marks") return wanted;
     const hasMessages = chosen === null && open.show === "all" && !awaitsAnswer;
     return hasMessages ? withMessages(trace.since(position), wanted) : foldRepeats(wanted, true);
   };

@@ -1,6 +1,6 @@
 /**
- * The verbs that `help` shows first: a line to type, and what it does. A world gets the first dozen of
- * those that it has, so the rows of the narrower worlds come before the general ones.
+ * The verbs that `help` shows first: a line to type, and what it does. A world gets a few rows of its
+ * own services, and then as many general ones as fit on the screen.
  */
 
 type Row = readonly [line: string, does: string];
@@ -33,22 +33,28 @@ const OF_SERVICES: readonly Row[] = [
   ["put KEY BYTES", "store an object"],
   ["get KEY", "read an object, and check its bytes"],
   ["chunks", "show which node has which chunk"],
+  ["s3 status", "count the chunks that lack copies or shards"],
+  ["traffic", "compare the data that the leader and the followers moved"],
   ["s3 gc", "delete garbage"],
 ];
 
 const GENERAL: readonly Row[] = [
   ["run 5s", "let time pass, or `run until=CONDITION`"],
   ["crash NODE", "cut a node's power; `start NODE` starts it again"],
-  ["whatif F during V", "try the fault F at each of the `steps` of the verbs V"],
+  ["waiting", "say what each open request waits for"],
   ["why", "follow the last event back to its causes"],
+  ["cost", "count the messages and disk syncs of the last request"],
+  ["state NODE", "decode all that a node has, in memory and on disk"],
+  ["search CONDITION", "find the fewest lines that make a condition true"],
   ["undo", "take back the last command"],
+  ["whatif F during V", "try the fault F at each of the `steps` of the verbs V"],
   ["step", "run one event"],
   ["queue", "show the messages in flight, and the timers"],
   ["drop NUMBER", "lose one of those messages"],
   ["partition a,b c", "cut the links between groups; `heal` repairs them"],
 ];
 
-const SHOWN_COUNT = 12;
+const SHOWN_COUNT = 17;
 const LINE_COLUMNS = 19;
 
 export function firstVerbLines(names: readonly string[]): string[] {

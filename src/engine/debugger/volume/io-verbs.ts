@@ -155,7 +155,7 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
     ],
     example: "read v at=4096 count=2",
     summary:
-      "read blocks through the owner, and say which mirror served them; parallel= sends several such reads at once, which the owner spreads over the mirrors once its own reads are slow, as after `mirror all cold 20ms; read v parallel=12`; from= shows exactly what one mirror holds",
+      "read blocks through the owner, and say which mirror served them; parallel= sends several such reads at once, which the owner spreads over the mirrors once its own reads are slow, as the second read does in `write v; run 5s; mirror all cold 20ms; read v parallel=12; read v parallel=12`; from= shows exactly what one mirror holds",
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
       const { map } = volume;
@@ -190,13 +190,17 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "flush",
-    usages: ["VOLUME [client=1] [via=NODE]"],
+    usages: ["VOLUME [start] [client=1] [via=NODE]"],
     example: "flush v",
-    summary: "wait until every answered write is durable on a write quorum of mirrors",
+    summary:
+      "wait until every answered write is durable on a write quorum of mirrors; start does not wait",
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
-      const asker = { ...clientOf(scenario, words), label: "flush" };
-      words.done();
+      const asker = {
+        ...clientOf(scenario, words),
+        label: "flush",
+        isStarted: words.endsWithStart(),
+      };
       return scenario.ask(volume, asker, { kind: "flush" }, () => "ok");
     },
   },
