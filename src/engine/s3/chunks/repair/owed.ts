@@ -71,7 +71,7 @@ function ownObstacles({ deps, placement, repairer, store }: Parts, chunk: Chunk)
     const reason = [
       `it has tried ${pluralized(tryCount, "time")} to make ${fileText(id)}: ${why}`,
       ...(away.length === 0 ? [] : [nodesAre(away, "down")]),
-      `it tries again in ${roundedDuration(Math.max(0, triedMs + RETRY_MS - deps.monotonicMs()))}`,
+      `it tries again within ${roundedDuration(Math.max(0, triedMs + RETRY_MS - deps.monotonicMs()))}`,
     ].join("; ");
     return [{ reason, isBlocked: true }];
   });
