@@ -41,8 +41,9 @@ const OF_SERVICES: readonly Row[] = [
 const GENERAL: readonly Row[] = [
   ["run 5s", "let time pass, or `run until=CONDITION`"],
   ["crash NODE", "cut a node's power; `start NODE` starts it again"],
-  ["waiting", "say what each open request waits for"],
+  ["waiting", "say what each request and background job waits for"],
   ["why", "follow the last event back to its causes"],
+  ["why not JOB", "say why a repair, a resync or the like has not happened"],
   ["cost", "count the messages and disk syncs of the last request"],
   ["state NODE", "decode all that a node has, in memory and on disk"],
   ["search CONDITION", "find the fewest lines that make a condition true"],

@@ -3,8 +3,8 @@
  * wait at this node, and what for. It is derived from the services' queues when it is asked for.
  */
 
-import type { machineSchema, owedSchema, waitSchema } from "../../../admin/answers.ts";
 import type { RouteResult } from "../../../admin/admin.ts";
+import type { machineSchema, owedSchema, waitSchema } from "../../../admin/answers.ts";
 import { type OwedWork, obstacleText } from "../../../base/backlog.ts";
 import { lenientText } from "../../../base/bytes.ts";
 import type { SentJson } from "../../../base/shape.ts";
