@@ -15,6 +15,7 @@ import { chunkAt, codingIn } from "../../s3/metadata/chunk-table.ts";
 import { chunkOfFile, codeName, codeOf, shardIdOf } from "../../s3/metadata/codes.ts";
 import { filesOn, type Layout } from "../../s3/metadata/layout.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
+import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { type Chunk, type ChunkId, chunkName, type Shard } from "../../s3/metadata/schema.ts";
 import { bucketOf } from "../../sim/s3/cluster.ts";
 import { layoutText } from "../../sim/s3/layout-text.ts";
