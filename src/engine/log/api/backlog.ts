@@ -32,7 +32,7 @@ function signingObstacle({ isHeld }: LogStatus, merge: MergeStatus): Obstacle {
   const { latch, size, signedSize, k, standings } = merge;
   if (latch !== null)
     return { reason: `the merge stopped with ${latch.code}: ${latch.detail}`, isBlocked: true };
-  if (isHeld === true) return { reason: LOG_HELD_ADVICE, isBlocked: true };
+  if (isHeld) return { reason: LOG_HELD_ADVICE, isBlocked: true };
   if (size > (signedSize ?? 0))
     return { reason: `size ${size} has its copies, and waits for \`merge dist\`` };
   const positions = standings.map((each) => `${each.secondary} ${each.size}`).join(", ");

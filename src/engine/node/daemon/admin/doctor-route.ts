@@ -19,13 +19,14 @@ import { spaceOf } from "../../../store/os/file-system.ts";
 import type { S3Host } from "../../s3/host.ts";
 import { isNearlyFull } from "../../store/disk.ts";
 import { type ProbedPeer, probePeer } from "../peer-probe.ts";
-import type { LongWaits } from "./waiting-route.ts";
 
 /** The timeout for checking files, so that a stalled disk does not hold up the response. */
 const FILES_MS = 2_000;
 
 export type RestartChecks = Pick<SentJson<typeof machineSchema>, "start" | "takeover">;
 const NOT_KNOWN: RestartChecks = { start: undefined, takeover: undefined };
+
+export type LongWaits = Pick<SentJson<typeof machineSchema>, "waiting" | "backlog">;
 
 export function doctorRoute(
   node: NodeConfig,

@@ -4,7 +4,7 @@
  */
 
 import type { RouteResult } from "../../../admin/admin.ts";
-import type { machineSchema, owedSchema, waitSchema } from "../../../admin/answers.ts";
+import type { owedSchema, waitSchema } from "../../../admin/answers.ts";
 import { type OwedWork, obstacleText } from "../../../base/backlog.ts";
 import { lenientText } from "../../../base/bytes.ts";
 import type { SentJson } from "../../../base/shape.ts";
@@ -14,9 +14,9 @@ import { waitAtMost } from "../../../host/host.ts";
 import { type Future, toPromise, whenAll } from "../../../host/task.ts";
 import { logBacklog } from "../../../log/api/backlog.ts";
 import type { DaemonState } from "../state.ts";
+import type { LongWaits } from "./doctor-route.ts";
 
 type WaitRow = SentJson<typeof waitSchema>;
-export type LongWaits = Pick<SentJson<typeof machineSchema>, "waiting" | "backlog">;
 
 /** The timeout for the worker threads, so that one on a stalled disk does not hold up the answer. */
 const WORKERS_MS = 1_000;
