@@ -7,10 +7,11 @@ import { EngineError } from "../../base/errors.ts";
 import type { Detail, PageEvent, RunPage } from "../../base/run-page.ts";
 import { pluralized } from "../../base/text.ts";
 import type { CausalLog } from "../../sim/world/causes.ts";
+import { isCommand } from "../inspect/chain.ts";
 import { cutText } from "../inspect/fold.ts";
 import { type EventReport, reportEvents } from "../inspect/reports.ts";
 import { timerText } from "../inspect/timer-names.ts";
-import { COMMAND_PREFIX, plainText } from "../inspect/why.ts";
+import { plainText } from "../inspect/why.ts";
 import { causeOf, isTimer, timerOf } from "../verbs/cause-of.ts";
 import { historyOf, type SessionAccess } from "../verbs/session-access.ts";
 import type { DiagramRow } from "./svg.ts";
@@ -74,7 +75,7 @@ function pageEventOf(
   lanes: readonly string[],
   { steps, design, details, changesData }: EventReport,
 ): PageEvent {
-  const { number, atMs, text } = event;
+  const { number, atMs } = event;
   const isMinor = isTimer(event) && steps.length === 0 && !changesData;
   return {
     number,
@@ -83,7 +84,7 @@ function pageEventOf(
     design,
     label: isTimer(event) ? `timer: ${timerText(timerOf(event))}` : label,
     cause: causeOf(causes, event, lanes).number,
-    kind: text.startsWith(COMMAND_PREFIX) ? "command" : isMinor ? "minor" : kind,
+    kind: isCommand(event) ? "command" : isMinor ? "minor" : kind,
     from: lanes.indexOf(from),
     to: lanes.indexOf(to),
     details: trimmed(details, `\`show ${number} all\``, { length: EVENT_LENGTH_MAX }),

@@ -1,13 +1,15 @@
 /**
- * Follows a replay from one command on. It notes which events are messages between nodes or disk syncs, and
- * at which event that command is answered.
+ * Follows a replay. It notes which events are messages between nodes or disk syncs, whose work they are, and
+ * at which event each command is answered.
  */
 
 import type { OpenRequest } from "../../sim/world/requests.ts";
 import type { ReplayWatcher } from "../../sim/world/trace.ts";
 import type { ScenarioSim } from "../verbs/verbs.ts";
 import { SYNC_TIMER } from "../waiting/whereabouts.ts";
-import { COMMAND_PREFIX } from "./why.ts";
+import { isCommand } from "./chain.ts";
+import { Origins } from "./origins.ts";
+import { RecentMap } from "./recent-map.ts";
 
 /** `name` is the kind of a message, or the node of a sync. */
 export type Expense = {
@@ -18,25 +20,28 @@ export type Expense = {
 
 export class ExpenseWatcher implements ReplayWatcher {
   readonly isDone = false;
-  readonly expenses = new Map<number, Expense>();
-  /** The last event of the command, or the one that answers what it has only started. Null until then. */
-  answeredAt: number | null = null;
+  readonly expenses = new RecentMap<number, Expense>();
+  readonly origins: Origins;
+  /** The last event of each command, or the one that answers what it has only started. */
+  readonly answeredAt = new RecentMap<number, number>();
   private readonly world: ScenarioSim["world"];
-  private readonly command: number;
   private readonly open: ScenarioSim["open"];
-  /** The requests that the command has left open. */
-  private started: readonly OpenRequest[] = [];
-  private isInCommand = false;
-  private lastBefore = 0;
+  /** The requests that each command has left open. */
+  private readonly started = new Map<number, readonly OpenRequest[]>();
+  private command = 0;
+  private lastBefore: number;
   private pending: Expense | null = null;
 
-  constructor({ world, open }: ScenarioSim, command: number) {
+  constructor({ world, open }: ScenarioSim) {
     this.open = open;
     this.world = world;
-    this.command = command;
+    this.origins = new Origins(world);
+    this.lastBefore = world.trace.causes.last;
   }
 
-  take({ kind, frame, process, timer = "" }: Parameters<ReplayWatcher["take"]>[0]): void {
+  take(item: Parameters<ReplayWatcher["take"]>[0]): void {
+    const { kind, frame, process, timer = "" } = item;
+    this.origins.take(item);
     const isSync = kind === "flush" || SYNC_TIMER.test(timer);
     const node = isSync ? [...this.world.live()].find(({ id }) => id === process)?.node : undefined;
     if (node !== undefined) this.pending = { kind: "sync", name: node, bytes: 0 };
@@ -48,13 +53,16 @@ export class ExpenseWatcher implements ReplayWatcher {
     const { causes } = this.world.trace;
     const first = causes.at(this.lastBefore + 1);
     if (first !== null && this.pending !== null) this.expenses.set(first.number, this.pending);
-    if (first?.text.startsWith(COMMAND_PREFIX) === true)
-      this.isInCommand = first.number === this.command;
-    if (this.isInCommand)
-      this.started = this.open.requests().filter(({ event }) => event >= this.command);
-    const isOpen = this.started.some((each) => each.isOpen());
-    if (this.isInCommand) this.answeredAt = isOpen ? null : causes.last;
-    else if (!isOpen && causes.last > this.command) this.answeredAt ??= causes.last;
+    if (first !== null && isCommand(first)) this.command = first.number;
+    const own = this.open.requests().filter(({ event }) => event >= this.command);
+    this.started.set(this.command, own);
+    this.answeredAt.delete(this.command);
+    for (const [command, requests] of this.started) {
+      if (requests.some((each) => each.isOpen())) continue;
+      this.answeredAt.set(command, causes.last);
+      this.started.delete(command);
+    }
+    this.origins.cut();
     this.lastBefore = causes.last;
     this.pending = null;
   }

@@ -15,10 +15,13 @@ import { DB_NAMES, DiskSnapshot, readDiskFile } from "../../sim/world/disk.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { treeGet, treeIterate } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";
-import { PAGE_BLOCKS, pageNumberOf } from "../../volume/mirror/table-page.ts";
+import { areaStart, headChain, SINGLE_LAYER } from "../../volume/layers/tree.ts";
+import { PAGE_BLOCKS, pageNumberOf, stampAt } from "../../volume/mirror/table-page.ts";
+import { compareStamps, type Stamp } from "../../volume/stamp.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { filePaths } from "../verbs/file-verbs.ts";
 import type { History } from "../verbs/session-access.ts";
+import { isCommand, type Trail } from "./chain.ts";
 import {
   chunkNameOfFile,
   dataFileChange,
@@ -27,9 +30,9 @@ import {
   valueChange,
 } from "./changes.ts";
 import { bytesText, detailOf, keyName, rowValue } from "./decode.ts";
-import { blockTablesOf, factsOf, paxosStateOf } from "./memory.ts";
+import { blockTablesOf, factsOf, paxosStateOf, volumeMapsOf } from "./memory.ts";
 import { blockText, type DataFile, dataFilesOf, processesOn } from "./node-state.ts";
-import { COMMAND_PREFIX } from "./why.ts";
+import { Origins } from "./origins.ts";
 
 /** One thing on a node. */
 export type Probe<T = unknown> = {
@@ -37,13 +40,20 @@ export type Probe<T = unknown> = {
   /** The thing's state. It is undefined if the thing is absent, and null while it cannot be read. */
   read(world: AnyWorld): T | undefined | null;
   change(before: T | undefined, after: T | undefined): Detail;
+  /** The request that has written the thing's present state, if one has. */
+  writer?(world: AnyWorld, origins: Origins): number | null | undefined;
   /** Says what a client would get, as in `is "v"`. It leaves out versions and times, which most faults shift. */
   summary?(state: T): string;
   /** The error if no node can read the thing, and it has never changed. */
   readonly closedText?: string;
 };
 
-export type LastChange = { readonly number: number; readonly detail: Detail };
+export type LastChange = {
+  readonly number: number;
+  readonly detail: Detail;
+  /** The way from the request that wrote the new state, or null if none did. */
+  readonly trail: Trail | null;
+};
 
 const ROWS_SEARCHED_MAX = 100_000;
 
@@ -53,11 +63,17 @@ function decodedChange(before: unknown, after: unknown): Detail {
 }
 
 /** Reads the replicated store as the node would serve it: with the chosen versions that are not yet on its disk. */
-function readStore<T>(world: AnyWorld, node: NodeId, read: (view: View) => T): T | null {
+function readStore<T>(
+  world: AnyWorld,
+  node: NodeId,
+  read: (view: View, last: number) => T,
+): T | null {
   const snap = new DiskSnapshot(world.diskOf(node), node);
   const [state] = processesOn(world, node).flatMap(({ core }) => paxosStateOf(core) ?? []);
   return unlessFailed(() =>
-    read(state === undefined ? storedView(snap) : viewAt({ state, snap }, state.last)),
+    state === undefined
+      ? read(storedView(snap), 0)
+      : read(viewAt({ state, snap }, state.last), state.last),
   );
 }
 
@@ -69,6 +85,10 @@ export const keyProbe = (node: NodeId, key: string): Probe => ({
       // With the version, a write of the same value is a change too.
       return row === null ? undefined : { value: bytesText(row.value), version: row.version };
     }),
+  writer: (world, { versions }) =>
+    readStore(world, node, (view, last) =>
+      versions.writerOf(inlineValueView(view), replicatedKeys.kv(utf8(key)), last),
+    ),
   change(...states) {
     const [before = "absent", after = "absent"] = states.map(
       (state) => (state as { value: string } | undefined)?.value,
@@ -80,15 +100,20 @@ export const keyProbe = (node: NodeId, key: string): Probe => ({
 
 export function objectProbe(node: NodeId, path: string): Probe {
   const [, bucket = "docs", key = path] = /^([^/]+)\/(.+)$/s.exec(path) ?? [];
-  const read = (view: View): unknown => {
+  const rowIn = (view: View): Uint8Array => {
     const found = view.get(rowKeys.bucket(bucket));
-    const row = rowKeys.current(found === null ? 0 : bucketRow.decode(found.value).id, key);
+    return rowKeys.current(found === null ? 0 : bucketRow.decode(found.value).id, key);
+  };
+  const read = (view: View): unknown => {
+    const row = rowIn(view);
     const value = view.get(row)?.value;
     return value && rowValue("replicated", row, value);
   };
   return {
     name: `object ${bucket}/${key}`,
     read: (world) => readStore(world, node, read),
+    writer: (world, { versions }) =>
+      readStore(world, node, (view, last) => versions.writerOf(view, rowIn(view), last)),
     change: decodedChange,
     summary(row) {
       const { etag, size, isMarker } = row as { etag: string; size: number; isMarker: boolean };
@@ -114,7 +139,11 @@ export function rowProbe(present: AnyWorld, node: NodeId, name: string): Probe {
     }
     return undefined;
   };
-  return { name: `row ${name}`, read, change: decodedChange };
+  const writer: Probe["writer"] = (world, { versions }) => {
+    const view = storedView(new DiskSnapshot(world.diskOf(node), node));
+    return readStore(world, node, (_, last) => versions.writerOf(view, key, last));
+  };
+  return { name: `row ${name}`, read, writer, change: decodedChange };
 }
 
 /** The files that a name may stand for, since its folder may be left out. One that is gone is taken to be of the merge. */
@@ -174,15 +203,41 @@ export const memoryProbe = (node: NodeId, name: string): Probe<string> => ({
   summary: (value) => `is ${value}`,
 });
 
+type BlockEntry = { readonly text: string; readonly stamp: Stamp; readonly volumeId: number };
+
+/** A block's entry in a mirror's table, from the highest layer that has written it. Null if it cannot be read. */
+function entryOf(
+  world: AnyWorld,
+  node: NodeId,
+  volume: string | null,
+  block: number,
+): BlockEntry | null {
+  const tables = processesOn(world, node).flatMap(({ core }) => blockTablesOf(core));
+  const [name, table] = tables.find(([name]) => name === (volume ?? name)) ?? [];
+  // A mirror writes to a new layer before its own node has learned of it.
+  const [map] = [...world.live()]
+    .flatMap(({ core }) => volumeMapsOf(core))
+    .filter((each) => each.name === name)
+    .sort((a, b) => b.created - a.created || b.version - a.version);
+  let entry: BlockEntry | null = null;
+  for (const layer of headChain(map?.tree ?? SINGLE_LAYER)) {
+    const [number, index] = [pageNumberOf(areaStart(layer) + block), block % PAGE_BLOCKS];
+    const page = table && (table.dirty.get(number) ?? unlessFailed(() => table.storedPage(number)));
+    if (!page) return null;
+    const stamp = stampAt(page.words, index);
+    entry = { text: blockText(page.words, index), stamp, volumeId: map?.id ?? 0 };
+    if (compareStamps(stamp, layer.born) > 0) break;
+  }
+  return entry;
+}
+
 /** Without a `volume`, it is the first whose mirror is open. */
 export const blockProbe = (node: NodeId, volume: string | null, block: number): Probe<string> => ({
   name: `block ${block} of ${volume ?? "the volume"}, bytes [${block * BLOCK_BYTES}, ${(block + 1) * BLOCK_BYTES}),`,
-  read(world) {
-    const tables = processesOn(world, node).flatMap(({ core }) => blockTablesOf(core));
-    const [, table] = tables.find(([name]) => name === (volume ?? name)) ?? [];
-    const number = pageNumberOf(block);
-    const page = table && (table.dirty.get(number) ?? unlessFailed(() => table.storedPage(number)));
-    return page ? blockText(page.words, block % PAGE_BLOCKS) : null;
+  read: (world) => entryOf(world, node, volume, block)?.text ?? null,
+  writer(world, { transactions }) {
+    const entry = entryOf(world, node, volume, block);
+    return entry && transactions.requestOf(entry.volumeId, entry.stamp);
   },
   change: (before, after) => ({ text: `${before} → ${after}` }),
   summary: (text) => `is ${text}`,
@@ -194,20 +249,26 @@ export function lastChanges(
   history: History,
   probes: readonly Probe[],
 ): Map<Probe, LastChange> | null {
-  const found = new Map<Probe, LastChange>();
+  const found = new Map<Probe, Omit<LastChange, "trail"> & { writer: number | null }>();
+  let trailOf: (request: number) => Trail | null = () => null;
   const isComplete = history.replay(history.first, ({ world }) => {
     const { causes } = world.trace;
+    const origins = new Origins(world);
+    trailOf = (request) => origins.trailOf(request);
     const states = probes.map((probe) => probe.read(world));
     let [lastBefore, command, request] = [causes.last, 0, 0];
     const cut = (): void => {
+      origins.cut();
       const first = causes.at(lastBefore + 1);
-      if (first?.text.startsWith(COMMAND_PREFIX) === true) command = first.number;
+      if (first !== null && isCommand(first)) command = first.number;
       // A verb's silent preparation records no event, so its changes are the command's.
       const number = request || (first?.number ?? command);
       for (const [at, probe] of probes.entries()) {
         const [before, now] = [states[at], probe.read(world)];
         if (now === null || Bun.deepEquals(before, now)) continue;
-        if (before !== null) found.set(probe, { number, detail: probe.change(before, now) });
+        const writer = probe.writer?.(world, origins) ?? null;
+        if (before !== null)
+          found.set(probe, { number, writer, detail: probe.change(before, now) });
         states[at] = now;
       }
       [lastBefore, request] = [causes.last, 0];
@@ -215,10 +276,19 @@ export function lastChanges(
     return {
       isDone: false,
       cut,
-      take: ({ kind, cause = 0 }) => (request ||= kind === "event" ? cause : 0),
+      take(item) {
+        origins.take(item);
+        if (item.kind === "event") request ||= item.cause ?? 0;
+      },
       carry() {},
       defer() {},
     };
   });
-  return isComplete ? found : null;
+  const changes = found
+    .entries()
+    .map(([probe, { writer, ...change }]): [Probe, LastChange] => [
+      probe,
+      { ...change, trail: writer === null ? null : trailOf(writer) },
+    ]);
+  return isComplete ? new Map(changes) : null;
 }

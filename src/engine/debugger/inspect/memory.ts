@@ -10,8 +10,10 @@ import { VolumeDaemon } from "../../sim/volume/daemon.ts";
 import { statusOf } from "../../sync/status.ts";
 import type { BlockTable } from "../../volume/mirror/block-table.ts";
 import type { VolumeNode } from "../../volume/node.ts";
+import type { Owner } from "../../volume/owner/owner.ts";
 import { stampText } from "../../volume/stamp.ts";
 import { txnStatus } from "../../volume/status.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
 
 type Fact = readonly [name: string, value: string | number | null];
 
@@ -32,6 +34,16 @@ export const paxosStateOf = (core: object): PaxosState | undefined =>
 
 const lanesOf = (part: object): VolumeNode[] =>
   part instanceof VolumeDaemon ? [...part.lanes.values()] : [];
+
+export const ownersOf = (core: object): Owner[] =>
+  partsOf(core)
+    .flatMap(lanesOf)
+    .flatMap(({ owners }) => [...owners.values()]);
+
+export const volumeMapsOf = (core: object): VolumeMap[] =>
+  partsOf(core)
+    .flatMap(lanesOf)
+    .flatMap((lane) => lane.maps());
 
 /** The block tables of a process's open mirrors, by the names of their volumes. */
 export const blockTablesOf = (core: object): [volume: string, BlockTable][] =>

@@ -10,6 +10,7 @@ import { nodeAmong, type VerbArgs } from "../grammar/words.ts";
 import type { Verb } from "../verbs/area.ts";
 import { causeOf } from "../verbs/cause-of.ts";
 import { historyOf, type SessionSim } from "../verbs/session-access.ts";
+import { recordedChain, trailChain } from "./chain.ts";
 import { cutText, foldedLines, wholeLines } from "./fold.ts";
 import {
   blockProbe,
@@ -72,7 +73,7 @@ export const inspectVerbs: readonly Verb<SessionSim>[] = [
     ],
     example: "why a key motd",
     summary:
-      "find the event that last changed a key, an S3 object, a stored row, a file, a chunk, a line of `state NODE memory` or a 4 KiB block on a node, and show its causes, after the faults without which it would differ; a name alone may be any of the first five",
+      "find the event that last changed a key, an S3 object, a stored row, a file, a chunk, a line of `state NODE memory` or a 4 KiB block on a node, and show the way from the request that wrote it, after the faults without which it would differ; a name alone may be any of the first five",
     isReading: true,
     run(sim, words) {
       const { world } = sim;
@@ -112,15 +113,17 @@ function lastChangeLines(
   const { causes } = world.trace;
   const event = causes.at(change.number);
   lookAt(session, event?.number);
+  const chain =
+    change.trail === null
+      ? recordedChain(causes, change.number, world.nodeIds())
+      : trailChain(causes, change.number, world.nodeIds(), change.trail, node);
   return [
     `${probe.name} on ${node} last changed at event ${change.number}`,
     ...foldedLines([change.detail], session.columns, CHANGE_LINES_MAX),
     ...caveat,
     ...(event === null
       ? ["… its causes are forgotten"]
-      : chainLines(causes, event, world.nodeIds(), CAUSES_SHOWN_MAX).map((line) =>
-          cutText(line, session.columns),
-        )),
+      : chainLines(chain, CAUSES_SHOWN_MAX).map((line) => cutText(line, session.columns))),
   ];
 }
 

@@ -5,17 +5,18 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
+import { pluralized } from "../../base/text.ts";
+import type { AnyWorld } from "../../sim/world/any-world.ts";
 import { type CausalLog, NO_CAUSE, type TracedEvent } from "../../sim/world/causes.ts";
 import { withBlame } from "../blame/blame.ts";
 import { eventContrast } from "../blame/contrasts.ts";
 import type { VerbArgs } from "../grammar/words.ts";
 import type { Verb } from "../verbs/area.ts";
-import { causeOf, isPeriodic, tokensOf } from "../verbs/cause-of.ts";
+import { tokensOf } from "../verbs/cause-of.ts";
 import type { SessionAccess, SessionSim } from "../verbs/session-access.ts";
 import { waitingLines } from "../waiting/explain.ts";
+import { isCommand, type Link, recordedChain, trailChain } from "./chain.ts";
 
-/** The prefix of an event that is a command of the user. */
-export const COMMAND_PREFIX = "> ";
 const LINKS_SHOWN_MAX = 32;
 const STEPS_SHOWN_MAX = 8;
 /** Matches the trace line of a message, and captures its kind. */
@@ -26,9 +27,6 @@ const EVENTS_SHOWN = 20;
 const PRINTED_SEARCHED = 100;
 /** Matches a remark, which may be appended to an event after its line was printed. */
 const REMARK = / {2}\([^()]+\)$/;
-
-/** One step in a chain of causes, which stands for `count` equal events in a row. */
-type Link = { readonly event: TracedEvent; count: number; readonly isDirect: boolean };
 
 export const whyVerbs: readonly Verb<SessionSim>[] = [
   {
@@ -49,7 +47,7 @@ export const whyVerbs: readonly Verb<SessionSim>[] = [
         ? ["nothing has happened yet"]
         : withBlame(sim, eventContrast(event, isBare), () => [
             ...waitingLines(world, isBare ? null : event.number),
-            ...chainLines(causes, event, world.nodeIds()),
+            ...chainLines(chainOf(causes, event.number, world.nodeIds())),
           ]);
     },
   },
@@ -92,23 +90,51 @@ export function eventNamed(
     : numbered(causes, Number(number));
 }
 
-/** Chooses the event that `why` explains after a command: the last that it printed, or else the last of all. */
-export function setWhyTarget(causes: CausalLog, command: number, answer: readonly string[]): void {
+function chainOf(causes: CausalLog, last: number, nodes: readonly string[]): Link[] {
+  const request = causes.answers.get(last) ?? NO_CAUSE;
+  return request === NO_CAUSE
+    ? recordedChain(causes, last, nodes)
+    : trailChain(causes, last, nodes, { request, hops: [] });
+}
+
+/**
+ * Chooses the event that `why` explains after a command: the last that it printed, or else the last of all.
+ * After a request, that is never the late work of an earlier one.
+ */
+export function setWhyTarget(world: AnyWorld, command: number, answer: readonly string[]): void {
+  const { causes, requests } = world.trace;
   if (causes.last === command) return;
   const printed = new Set(answer.slice(-PRINTED_SEARCHED));
-  const found = causes
+  const isPrinted = ({ text }: TracedEvent): boolean =>
+    printed.has(text) || printed.has(text.replace(REMARK, ""));
+  const events = causes
     .newestFirst()
-    .find(
-      ({ number, text }) =>
-        number === command || printed.has(text) || printed.has(text.replace(REMARK, "")),
+    .take(causes.last - command)
+    .toArray()
+    .reverse();
+  const own = new Set([command]);
+  for (const { number, cause } of events) if (own.has(cause)) own.add(number);
+  const shown = events.findLast(isPrinted)?.number;
+  causes.inFocus = shown ?? causes.last;
+  if (!events.some(({ kind, cause }) => kind === "request" && cause === command)) return;
+
+  const isEarlierWork = (number: number): boolean =>
+    recordedChain(causes, number, world.nodeIds()).some(
+      ({ event }) => event.kind === "request" && event.number < command,
     );
-  causes.inFocus = found === undefined || found.number === command ? causes.last : found.number;
+  if (shown === undefined || isEarlierWork(shown)) {
+    // A command that waits for its answer ends with the step that gives it.
+    const { lastHandled } = causes;
+    const isOpen = lastHandled < command || requests.list().some(({ event }) => event > command);
+    const isMeant = ({ number, cause }: TracedEvent): boolean =>
+      isOpen ? own.has(number) : number === lastHandled || cause === lastHandled;
+    causes.inFocus = events.findLast(isMeant)?.number ?? causes.last;
+  }
+  causes.answers.getOrInsert(causes.inFocus, command);
 }
 
 const lastEvent = (causes: CausalLog): TracedEvent | null =>
-  causes.at(causes.inFocus) ??
-  causes.newestFirst().find(({ text }) => !text.startsWith(COMMAND_PREFIX)) ??
-  null;
+  causes.at(causes.inFocus) ?? causes.newestFirst().find((event) => !isCommand(event)) ?? null;
 
 /**
  * The messages that led to an event, back to the event `first`. Of several of one kind, such as the
@@ -133,32 +159,29 @@ function numbered(causes: CausalLog, number: number): TracedEvent {
   throw new EngineError("NOT_FOUND", `no event ${number}: there are ${kept}`);
 }
 
-/** An event's chain of causes, oldest first. A re-arming timer takes one line, and a periodic one ends the chain. */
-export function chainLines(
-  causes: CausalLog,
-  last: TracedEvent,
-  nodes: readonly string[],
-  linksMax = LINKS_SHOWN_MAX,
-): string[] {
-  const links: Link[] = [];
-  let number = last.number;
-  for (let event = causes.at(number); event !== null; event = causes.at(number)) {
-    const cause = causeOf(causes, event, nodes);
-    const later = links.at(-1);
-    if (later?.event.text === event.text) later.count++;
-    else if (links.length === linksMax) break;
-    else links.push({ event, count: 1, isDirect: cause.isDirect });
-    number = isPeriodic(event) ? NO_CAUSE : cause.number;
+/** Prints a chain, oldest first. A re-arming timer takes one line, and a long chain loses its middle or its start. */
+export function chainLines(chain: readonly Link[], linksMax = LINKS_SHOWN_MAX): string[] {
+  const runs: { link: Link; count: number }[] = [];
+  for (const link of chain) {
+    const later = runs.at(-1);
+    if (later?.link.event.text === link.event.text) later.count++;
+    else runs.push({ link, count: 1 });
   }
-  const events = links.reverse().map(({ event, count, isDirect }, at) => ({
-    ...event,
-    text: `${at === 0 ? "" : isDirect ? "so " : "later "}${event.text}${count === 1 ? "" : `  (${count} times)`}`,
-  }));
-  const before =
-    number < causes.first
-      ? "… earlier causes are forgotten"
-      : `… \`why ${number}\` goes further back`;
-  return [...(number === NO_CAUSE ? [] : [before]), ...eventLines(events)];
+  const { event: root, cause = NO_CAUSE } = chain.at(-1) ?? {};
+  const keepsRoot = root !== undefined && isCommand(root);
+  const hidden = runs.splice(linksMax, runs.length - linksMax - (keepsRoot ? 1 : 0));
+  const lines = eventLines(
+    runs.reverse().map(({ link: { event, isDirect }, count }, at) => ({
+      ...event,
+      text: `${at === 0 ? "" : isDirect ? "so " : "later "}${event.text}${count === 1 ? "" : `  (${count} times)`}`,
+    })),
+  );
+  const further = hidden[0]?.link.event.number;
+  if (further === undefined)
+    return cause === NO_CAUSE ? lines : ["… earlier causes are forgotten", ...lines];
+  return keepsRoot
+    ? lines.toSpliced(1, 0, `… ${pluralized(hidden.length, "more event")}, up to event ${further}`)
+    : [`… \`why ${further}\` goes further back`, ...lines];
 }
 
 /** The last events that name a transaction or a chunk. */

@@ -185,7 +185,7 @@ function add(scenario: ScriptedLog, words: VerbArgs): string[] {
     return withTrace(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
   return withTrace(scenario, () => {
     const call = scenario.add(storage, entries, 0);
-    scenario.world.trace.started.push(() =>
+    scenario.world.trace.awaitAnswer(() =>
       call.state === "waiting"
         ? null
         : `log add at ${shortenHashes(addLines(scenario, call, entries).join("; "))}`,

@@ -57,7 +57,7 @@ export function runCommand(
         },
       ],
     });
-    world.trace.started.push(() => {
+    world.trace.awaitAnswer(() => {
       if (!ended.isDone) return null;
       const end = ended.result();
       return end instanceof EngineError

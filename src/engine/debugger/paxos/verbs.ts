@@ -461,7 +461,7 @@ export function requestOutcomeLines(
     return [ended()];
   }
   scenario.requests.push({ text, call });
-  scenario.world.trace.started.push(() => (call.state === "waiting" ? null : ended()));
+  scenario.world.trace.awaitAnswer(() => (call.state === "waiting" ? null : ended()));
   scenario.world.trace.recordAnswers();
   runNow(scenario.world);
   return [];

@@ -33,7 +33,7 @@ export function awaitOutcomes(
   if (!isStarted) sim.wait(requests);
   return requests.map((each) => {
     if (!isStarted || outcomeText(each) !== null) return ended(each);
-    trace.started.push(() => (outcomeText(each) === null ? null : ended(each)));
+    trace.awaitAnswer(() => (outcomeText(each) === null ? null : ended(each)));
     return requestLine(each);
   });
 }

@@ -16,10 +16,11 @@ import { diagramVerb } from "../diagram/verb.ts";
 import { expandCommand, startsWithName } from "../grammar/commands.ts";
 import { printCalls, type VerbCall } from "../grammar/grammar.ts";
 import { VerbArgs } from "../grammar/words.ts";
+import { COMMAND_PREFIX } from "../inspect/chain.ts";
 import { costVerb } from "../inspect/cost.ts";
 import { stateVerb } from "../inspect/state-verb.ts";
 import { inspectVerbs } from "../inspect/verbs.ts";
-import { COMMAND_PREFIX, setWhyTarget, whyVerbs } from "../inspect/why.ts";
+import { setWhyTarget, whyVerbs } from "../inspect/why.ts";
 import { StepWatcher } from "../steps/progress.ts";
 import { type Area, type RunningSim, runVerb, type Verb } from "../verbs/area.ts";
 import { Breakpoints, breakVerb } from "../verbs/breaks.ts";
@@ -142,7 +143,7 @@ export class VerbRunner {
       causes.removeLast();
       return { answer, kept: null, isInterrupted, failure: world.trace.failure };
     }
-    setWhyTarget(causes, command, answer ?? []);
+    setWhyTarget(world, command, answer ?? []);
     const violations = world.violations
       .slice(firstViolation)
       .map(({ invariant }) => reportError(world, "VIOLATION", invariant));

@@ -1,6 +1,7 @@
 /**
  * A client's request on its way through Paxos, and the answer that a service gives it.
  */
+import type { Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 
@@ -13,4 +14,8 @@ export type AwaitedCall = {
   readonly queuedUntilMs?: number | undefined;
 };
 export type PaxosCommand = AwaitedCall & { readonly from: NodeId; readonly body: WireRequest };
-export type CallOutcome = AwaitedCall & { readonly body: Answer };
+export type CallOutcome = AwaitedCall & {
+  readonly body: Answer;
+  /** The part of the proposal that this request wrote, by which the debugger finds a row's writer. */
+  readonly ops?: readonly Op[];
+};

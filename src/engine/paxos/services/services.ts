@@ -210,6 +210,7 @@ export function evaluate(
       deadlineMs: command.deadlineMs,
       queuedUntilMs: command.queuedUntilMs,
       body: outcome,
+      ops,
     });
     for (const op of ops) {
       bytes += encodedOpBytes(op);

@@ -343,6 +343,7 @@ export class S3Clients {
     cluster.world.trace.listRequest({
       text,
       node: via,
+      replicaCall: () => note.awaits?.wait()?.call,
       isOpen: () => outcomeText(request) === null,
       waits: () => taskWaits(cluster.world, via, note),
     });

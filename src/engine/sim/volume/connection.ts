@@ -40,13 +40,17 @@ export const sectorsOf = ({ first, count }: BlockRange): Sectors => ({
   to: (first + count) * BLOCK_SECTORS,
 });
 
+export function blocksOf({ from, to }: Sectors): BlockRange {
+  const first = Math.floor(from / BLOCK_SECTORS);
+  return { first, count: Math.ceil(to / BLOCK_SECTORS) - first };
+}
+
 export function toDiskWrite(
   { content, sectors, value }: WriteRequest,
   done: IoDone,
   disk?: Disk,
 ): Write {
-  const first = Math.floor(sectors.from / BLOCK_SECTORS);
-  const range = { first, count: Math.ceil(sectors.to / BLOCK_SECTORS) - first };
+  const range = blocksOf(sectors);
   const keepHead = (sectors.from - sectorsOf(range).from) * SECTOR_BYTES;
   const keepTail = (sectorsOf(range).to - sectors.to) * SECTOR_BYTES;
   const bytes = bodyBytes(content, range.count);

@@ -25,7 +25,7 @@ import { AttachedClient, clientIdFor } from "./attached.ts";
 import { checkOwners } from "./checkers.ts";
 import { ClientHistory } from "./client-history.ts";
 import { VolumeCluster, type VolumeClusterOptions } from "./cluster.ts";
-import type { IoOutcome, IoRequest } from "./connection.ts";
+import { blocksOf, type IoOutcome, type IoRequest } from "./connection.ts";
 
 export type VolumeSim = {
   readonly world: VolumeCluster["world"];
@@ -55,6 +55,8 @@ const ANSWER_MS = 100;
 /** How long a command waits for a volume to settle: longer than a takeover, or a scenario's resync. */
 export const SETTLE_MS = 10_000;
 const VOLUME_MARK = /\[volume\.[\w-]+\]$/;
+
+const hostOf = (client: string): string => `host-${client}`;
 
 export class ScriptedVolumes {
   readonly cluster: VolumeCluster;
@@ -129,7 +131,7 @@ export class ScriptedVolumes {
       isOpen: () => ends.length === 0 && process?.end === null,
       waits: () => taskWaits(cluster.world, id, note),
     });
-    cluster.world.trace.started.push(() => {
+    cluster.world.trace.awaitAnswer(() => {
       const [end] = ends;
       if (end === undefined)
         return process?.end === null
@@ -201,7 +203,7 @@ export class ScriptedVolumes {
     if (!stays) before?.giveUp("closed");
     const reconnected =
       before === undefined || stays ? [] : [`client ${client}: reconnects to ${connection.node}`];
-    const startMs = world.nowMs;
+    const [startMs, command] = [world.nowMs, world.trace.causes.current];
     const ios = Array.from({ length: count }, () => connection.submit(request));
     const outcomeNow = (): IoOutcome | null =>
       ios.some(({ outcome }) => outcome === null)
@@ -210,6 +212,10 @@ export class ScriptedVolumes {
     world.trace.listRequest({
       text: label,
       node: connection.node,
+      blocks:
+        request.kind === "write"
+          ? { volume: volume.map.id, host: hostOf(client), ...blocksOf(request.sectors) }
+          : undefined,
       isOpen: () => connection.isAlive && outcomeNow() === null,
       waits: () => connection.waitsOf(request),
     });
@@ -236,6 +242,7 @@ export class ScriptedVolumes {
         if (outcome === null) return;
         world.trace.mark("volume.answered");
         world.trace.say(withMark(`client ${client}: ${text(outcome)}`, "volume.answered"));
+        world.trace.causes.answers.set(world.trace.causes.last, command);
         world.trace.onStarted?.(ios, text(outcome));
       };
     return [...reconnected, ...lines];
@@ -304,7 +311,7 @@ export class ScriptedVolumes {
     const keepsAnswered = (): boolean => this.mapOf(volume).answer === "durable";
     const client = new AttachedClient({
       id: clientIdFor(this.mapOf(volume), id),
-      host: `host-${id}`,
+      host: hostOf(id),
       cluster,
       history,
       map,

@@ -6,12 +6,13 @@
 
 export const NO_CAUSE = 0;
 /** Beyond this many events, the older half is dropped. */
-const EVENTS_MAX = 50_000;
+export const EVENTS_MAX = 50_000;
 /** Longer texts are cut, so that the count bounds the memory. */
 const TEXT_LENGTH_MAX = 300;
 
 /** What a trace line reports, for filters. An `end` is a crash or a kill. */
 export type LineKind =
+  | "request" // a process gets something from outside the cluster
   | "answer"
   | "start"
   | "step-start" // a step of the merge loop starts
@@ -42,6 +43,10 @@ export class CausalLog {
   current = NO_CAUSE;
   /** The number of the event that `why` explains by default. */
   inFocus = NO_CAUSE;
+  /** The event that the latest step has handled. */
+  lastHandled = NO_CAUSE;
+  /** The command that an event answers, whichever request has set that event off. */
+  readonly answers = new Map<number, number>();
   private readonly clock: { readonly nowMs: number };
   private forgottenCount = 0;
   private readonly texts: string[] = [];
@@ -79,6 +84,8 @@ export class CausalLog {
     if (this.texts.length > EVENTS_MAX) {
       for (const column of this.columns) column.splice(0, EVENTS_MAX / 2);
       this.forgottenCount += EVENTS_MAX / 2;
+      for (const number of this.answers.keys())
+        if (number < this.first) this.answers.delete(number);
     }
     return this.last;
   }

@@ -7,11 +7,22 @@ import type { Wait } from "../../base/waits.ts";
 /** A wait, and the process that waits. Without a process, that is the node's daemon. */
 export type NodeWait = { readonly node: NodeId; readonly process?: number; readonly wait: Wait };
 
+/** The blocks that the client on a host writes, in the volume with this ID. */
+type BlockWrite = {
+  readonly volume: number;
+  readonly host: string;
+  readonly first: number;
+  readonly count: number;
+};
+
 export type OpenRequest = {
   /** The number of the event at which the request was made. It identifies the request, also in a replay. */
   readonly event: number;
   readonly text: string;
   readonly node: NodeId;
+  readonly blocks?: BlockWrite | undefined;
+  /** The ID of the call to its node's replica that the request's task now waits for. */
+  replicaCall?(): number | undefined;
   isOpen(): boolean;
   /** What it waits for at its node, and then at each node that it was passed on to. */
   waits(): readonly NodeWait[];

@@ -3,8 +3,9 @@
  * running hash of all events. Two runs of one seed must end with the same hash.
  */
 
+import type { EventBody } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";
-import { CausalLog, type LineKind } from "./causes.ts";
+import { CausalLog, type LineKind, NO_CAUSE } from "./causes.ts";
 import type { Frame } from "./network.ts";
 import { type OpenRequest, OpenRequests } from "./requests.ts";
 
@@ -42,6 +43,8 @@ export type ReplayWatcher = {
     readonly process?: number | null;
     readonly timer?: string;
     readonly frame?: Frame;
+    readonly event?: EventBody<unknown, unknown>;
+    readonly queue?: string;
   }): void;
   /** The newest event is about this message, which a step handles, or which reaches nobody. */
   carry(body: unknown, isMissed?: boolean): void;
@@ -64,6 +67,8 @@ export class Trace {
   watcher: ReplayWatcher | null = null;
   /** Called for a request that its command does not wait for: with null while it is open, and once with its answer. */
   onStarted: ((request: object, answer: string | null) => void) | null = null;
+  /** The command that has sent each of the started requests. */
+  private readonly senders = new Map<object, number>();
   private lines: string[] = [];
   private readonly kinds: LineKind[] = [];
   private readonly followers = new Set<(line: string, kind: LineKind) => void>();
@@ -99,15 +104,28 @@ export class Trace {
     if (this.recording) this.requests.add({ ...request, event: this.causes.last });
   }
 
+  /** Polls a started request of the present command after every event, until it has an answer. */
+  awaitAnswer(poll: () => string | null): void {
+    this.started.push(poll);
+    this.senders.set(poll, this.causes.current);
+  }
+
   /** Records the responses that have arrived for started requests. */
   recordAnswers(): void {
     if (this.started.length === 0) return;
     this.started = this.started.filter((answer) => {
       const text = answer();
-      if (text !== null) this.say(`client: ${text}`, "answer");
+      if (text !== null) this.sayAnswer(text, answer);
       this.onStarted?.(answer, text);
       return text === null;
     });
+  }
+
+  private sayAnswer(text: string, poll: object): void {
+    this.say(`client: ${text}`, "answer");
+    if (this.recording)
+      this.causes.answers.set(this.causes.last, this.senders.get(poll) ?? NO_CAUSE);
+    this.senders.delete(poll);
   }
 
   /** Sets the status of a verb that has more to print, and so cannot throw. Null is success. Returns the message. */

@@ -197,7 +197,9 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Gives a process an event from outside the cluster. `why` shows it as `what`. */
   inject(process: Process<In, Ans, Send, Reply>, event: EventBody<In, Ans>, what: string): void {
     const { recording, causes } = this.trace;
-    const cause = recording ? causes.add(`${labelOf(process)}: gets ${what}`) : NO_CAUSE;
+    const cause = recording
+      ? causes.add(`${labelOf(process)}: gets ${what}`, causes.current, "request")
+      : NO_CAUSE;
     if (recording) this.trace.watcher?.defer();
     if (recording && event.kind === "request") this.trace.watcher?.carry(event.body);
     this.agenda.push(0, { kind: "event", process: process.id, event, cause });
@@ -356,6 +358,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.trace.recordAnswers();
     for (const listener of this.afterEvent) listener();
     this.runCheck();
+    causes.lastHandled = causes.current;
     this.trace.watcher?.cut();
     this.betweenEvents?.();
     causes.current = outside;
