@@ -27,6 +27,7 @@ import {
 import { noteLine } from "../grammar/grammar.ts";
 import { nodeAmong, type VerbArgs } from "../grammar/words.ts";
 import { contentText } from "../inspect/decode.ts";
+import { withTimeNote } from "../inspect/looking.ts";
 import type { Verb } from "../verbs/area.ts";
 
 const PARALLEL_MAX = 64;
@@ -167,10 +168,11 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
       words.done();
       if (from === null) return read(scenario, volume, asker, range, count);
       const mirror = mirrorAmong(scenario.mapOf(volume), from);
-      return scenario.shown(() => {
+      const look = (): string[] => {
         const data = readMirror(scenario.cluster, map, mirror, range);
         return [`${asker.label} from ${mirror}: ${data === null ? "EIO" : contentText(data)}`];
-      });
+      };
+      return scenario.shown(() => withTimeNote(scenario.cluster.world, look));
     },
   },
   {

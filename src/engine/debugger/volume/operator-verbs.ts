@@ -28,6 +28,7 @@ import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator
 import { commandOwner } from "../../volume/operator/owner-calls.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { nodeAmong, type VerbArgs } from "../grammar/words.ts";
+import { withTimeNote } from "../inspect/looking.ts";
 import { runVerb, type Verb } from "../verbs/area.ts";
 import { mirrorAmong } from "./io-verbs.ts";
 
@@ -80,14 +81,15 @@ function compared(scenario: ScriptedVolumes, volume: ScenarioVolume, how: Compar
   const { cluster } = scenario;
   const { self } = scenario.ownerOf(volume).state.host;
   const { name } = volume.map;
-  return scenario.shown(() => {
+  const look = (): string[] => {
     const found = cluster.finish(self, SETTLE_MS, (node) => compare(node, volume.map, how));
     const lines = comparisonLines(name, found);
     const loss = how.repairs ? lossOf(name, found) : null;
     if (loss !== null) return [...lines, reportError(cluster.world, loss.code, loss.message)];
     if (hasFindings(found)) cluster.world.trace.report("DIFFERENCES", lines.join("; "));
     return lines;
-  });
+  };
+  return scenario.shown(how.repairs ? look : () => withTimeNote(cluster.world, look));
 }
 
 /** Lets time pass until the condition holds or `SETTLE_MS` is over, and shows the volume. */

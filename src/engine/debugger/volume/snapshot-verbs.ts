@@ -24,6 +24,7 @@ import type { Layer } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 import type { VerbArgs } from "../grammar/words.ts";
 import { contentText } from "../inspect/decode.ts";
+import { withTimeNote } from "../inspect/looking.ts";
 import type { Verb } from "../verbs/area.ts";
 import { readRangeArgs } from "./io-verbs.ts";
 
@@ -119,14 +120,15 @@ export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
         id === tree.head
           ? state.map.name
           : (tree.snapshots.find(({ layer }) => layer === id)?.name ?? `layer ${id}`);
-      return tree.layers.toReversed().map((layer) => {
+      const lineOf = (layer: Layer): string => {
         const pieces = scenario.cluster.finish(state.host.self, SETTLE_MS, () =>
           views.locate([layer], range),
         );
         const blocks = blocksIn((pieces ?? []).filter(({ kind }) => kind === DATA));
         const parent = layerOf(tree, layer.parent);
         return `${nameOf(layer)}: ${blocks * BLOCK_BYTES} bytes in area ${layer.area}${parent === undefined ? "" : `, on top of ${nameOf(parent)}`}`;
-      });
+      };
+      return withTimeNote(scenario.cluster.world, () => tree.layers.toReversed().map(lineOf));
     },
   },
 ];
