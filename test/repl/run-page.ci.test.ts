@@ -77,6 +77,13 @@ describe.skipIf(CHROMIUM === null)("the page of a run (needs chromium)", () => {
     await page.locator("a.row").nth(count).waitFor();
   }, 60_000);
 
+  test("a dropped transaction's row has the fault and the message's kind in bold", async () => {
+    const { page } = await open("volume-three", "drop 1.1 on b; write v");
+    const label = page.locator("a.row.partial .label");
+    expect(await label.locator("b").textContent()).toBe("(1.1 dropped) volume.write");
+    expect(await label.textContent()).toContain("volume.write epoch=1");
+  }, 60_000);
+
   test("a user's text stays text, and a folded value opens", async () => {
     const hostile = "</script><!--<script>alert(1)</script><img src=x onerror=alert(2)>$&";
     const long = `${"long ".repeat(40)}end`;

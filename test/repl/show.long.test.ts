@@ -156,6 +156,29 @@ test("the last event of a command is its end, though silent steps follow that ev
   expect(session.state).toBe(end);
 });
 
+test("the page shows leases that were dropped, and hides a ping together with its answer", () => {
+  const pageOf = (story: string): RunPage =>
+    pageIn(new InMemory(`${story}; diagram a.html`).files.get("a.html"));
+  const { events, leftOut } = pageOf("world sync; drop paxos.lease a→b next=3; run 3s");
+  const leases = events.filter(({ label }) => label.includes("paxos.lease "));
+  expect(leases.map(({ kind }) => kind)).toEqual(["command", "missed", "missed", "missed"]);
+  expect(leftOut).toContain("Leases, pings");
+  for (const area of ["volume", "table"]) {
+    const idle = pageOf(`world ${area}; run 20s`).events.filter(({ atMs }) => atMs > 5_000);
+    expect(idle.filter(({ label }) => label.includes(".ack"))).toEqual([]);
+  }
+});
+
+test("on the page, a write that has lost a transaction differs from a delivery", () => {
+  const session = new InMemory("world volume; drop 1.1 on b; write v; run 20ms; diagram a.html");
+  const { events } = pageIn(session.files.get("a.html"));
+  const writes = events.filter(({ label }) => label.includes("volume.write "));
+  expect(writes.map(({ to, kind }) => [to, kind])).toEqual([
+    [1, "partial"],
+    [2, "arrived"],
+  ]);
+});
+
 test("leases to a dead node do not crowd the page, unless show= asks for them", () => {
   const session = new InMemory(
     "world sync; crash c; run 30s show=none; diagram a.html; diagram b.html show=paxos.lease",

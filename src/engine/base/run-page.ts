@@ -17,8 +17,8 @@ export type Detail = {
 export type PageEvent = {
   readonly number: number;
   readonly atMs: number;
-  /** A `minor` event is a timer that takes no step of a design and changes no data. */
-  readonly kind: "arrived" | "missed" | "note" | "minor" | "command";
+  /** A `minor` event is a timer that takes no step of a design and changes no data. A `partial` one is a message that has lost a transaction. */
+  readonly kind: "arrived" | "partial" | "missed" | "note" | "minor" | "command";
   /** The lanes of the sender and the receiver. Both are -1 for an event outside the nodes. */
   readonly from: number;
   readonly to: number;
@@ -35,6 +35,8 @@ export type RunPage = {
   readonly title: string;
   /** Which events the page has. */
   readonly summary: string;
+  /** Which kinds of event it leaves out, as a sentence. */
+  readonly leftOut: string;
   readonly lanes: readonly string[];
   readonly events: readonly PageEvent[];
 };

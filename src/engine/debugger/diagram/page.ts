@@ -29,6 +29,7 @@ export function pageOf(
   session: SessionAccess,
   lanes: readonly string[],
   rows: readonly DiagramRow[],
+  leftOut: string,
 ): { html: string; summary: string } | null {
   const history = historyOf(session, "diagram");
   if (session.page === null)
@@ -64,7 +65,7 @@ export function pageOf(
     events.length === 0 ? "" : `, from ${events[0]?.number} to ${events.at(-1)?.number}`;
   const summary = `${events.length} of ${pluralized(causes.last - history.first + 1, "event")}${range}`;
   return {
-    html: htmlOf({ title: history.worldLine, summary, lanes, events }, session.page),
+    html: htmlOf({ title: history.worldLine, summary, leftOut, lanes, events }, session.page),
     summary,
   };
 }

@@ -6,8 +6,8 @@ import type { TracedEvent } from "../../sim/world/causes.ts";
 
 export type DiagramRow = {
   readonly event: TracedEvent;
-  /** `missed` is a message that was lost, held or had no receiver. A `note` is drawn in the column of `from`. */
-  readonly kind: "arrived" | "missed" | "note";
+  /** `missed` is a message that was lost, held or had no receiver, and a `partial` one has arrived without a transaction. A `note` is drawn in the column of `from`. */
+  readonly kind: "arrived" | "partial" | "missed" | "note";
   readonly from: string;
   readonly to: string;
   /** The row's text, which has no control characters. */
@@ -16,7 +16,12 @@ export type DiagramRow = {
 
 /** Dimensions in pixels. A character of the 12 px monospace font is at most CHARACTER wide. */
 const [CHARACTER, ROW, MARGIN, HEADER, LANE_MIN] = [7.3, 24, 16, 28, 110];
-const COLOURS = { arrived: "#0b5cad", missed: "#c62828", note: "#8a5a00" } as const;
+const COLOURS = {
+  arrived: "#0b5cad",
+  partial: "#c62828",
+  missed: "#c62828",
+  note: "#8a5a00",
+} as const;
 
 const escaped = (text: string): string =>
   text.replace(/[&<>"']/g, (character) => `&#${character.charCodeAt(0)};`);

@@ -25,8 +25,15 @@ const PAGE_EVENTS_MAX = 10_000;
 const LABEL_LENGTH_MIN = 32;
 const LANE_WIDTH_MIN = 7;
 const MESSAGE = /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\(([^()]+)\))?$/;
-/** The trace remarks of an undelivered message. With any other, such as `1.2 dropped`, part of the message arrived. */
+/** The trace remarks of an undelivered message. */
 const MISSED = ["held", "lost", "cut", "corrupt", "dropped", "nobody there"];
+/** Those of them that repeat for as long as a node is down or cut off, whatever the message. */
+const OUTAGES = ["cut", "nobody there"];
+/** Matches the remark of a write that has arrived without some of its transactions, as in `1.2 dropped`. */
+const PARTIAL = /\d (dropped|held)$/;
+/** The messages that answer a ping, among other things. */
+const PING_ANSWERS = ["volume.ack", "volume.polled", "chunk.ack"];
+const LEFT_OUT = "Leases, pings and periodic timers are left out, unless dropped or held.";
 const LOST_LINK = /^[^:]+: lost the link /;
 const FIRST_FIELD = /^([^=…]*?)(?: …)? \w+=[\w.-]+(?= \w+=)/;
 const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;
@@ -69,7 +76,8 @@ export const diagramVerb: Verb<SessionSim> = {
     if (files === null)
       throw new EngineError("NOT_ALLOWED", "diagram: a scenario cannot write files");
     if (isPage) {
-      const page = pageOf(causes, session, lanes, rows);
+      const leftOut = show === null ? LEFT_OUT : `Only ${show.join(", ")} is shown.`;
+      const page = pageOf(causes, session, lanes, rows, leftOut);
       if (page === null) return [`interrupted; ${file} is not written`];
       files.write(file, page.html);
       return [`wrote ${file}: ${page.summary}`];
@@ -82,10 +90,15 @@ export const diagramVerb: Verb<SessionSim> = {
 const isSelected = (show: readonly string[] | null, name: string): boolean =>
   show?.some((each) => name === each || name.startsWith(`${each}.`)) ?? true;
 
-/** Whether an event recurs while nothing happens: a lease, a ping, a periodic timer, or a link that one of these finds dead. */
+/**
+ * Whether an event recurs while nothing happens: a lease, a ping with its answer, a periodic timer, or a link
+ * that one of these finds dead. A message that a fault has picked out is never routine.
+ */
 function isRoutine(causes: CausalLog, event: TracedEvent): boolean {
-  const cause = LOST_LINK.test(event.text) ? causes.at(event.cause) : null;
-  const { text } = cause ?? event;
+  const [, , , , name = "", fate] = MESSAGE.exec(event.text) ?? [];
+  if (fate !== undefined && !OUTAGES.includes(fate)) return false;
+  const isReaction = LOST_LINK.test(event.text) || PING_ANSWERS.includes(name);
+  const { text } = (isReaction ? causes.at(event.cause) : null) ?? event;
   return isPeriodic({ text }) || isRoutineMessage(MESSAGE_LINE.exec(text)?.[1] ?? "");
 }
 
@@ -137,7 +150,8 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Diagram
   const [, from, to = "", body = "", name = "", fate] = MESSAGE.exec(event.text) ?? [];
   if (from !== undefined) {
     const label = plainText(fate === undefined ? body : `(${fate}) ${body}`);
-    const kind = MISSED.includes(fate ?? "") ? "missed" : "arrived";
+    const arrival = PARTIAL.test(fate ?? "") ? "partial" : "arrived";
+    const kind = MISSED.includes(fate ?? "") ? "missed" : arrival;
     return isWanted(name) ? { event, kind, from, to, label } : null;
   }
   const [, node = "", text = "", mark] = NOTE.exec(event.text) ?? [];

@@ -46,9 +46,9 @@ function Row({
   isCause: boolean;
 }) {
   const { number, atMs, kind, from, to, label, steps } = event;
-  const isMessage = kind === "arrived" || kind === "missed";
+  const isMessage = kind === "arrived" || kind === "partial" || kind === "missed";
   const shape = !isMessage ? "dot" : from === to ? "loop" : from < to ? "right" : "left";
-  const [name, ...rest] = label.split(/(?<=^(?:\([^()]+\) )?\S+) /);
+  const [name = ""] = /^(\([^()]+\) )?\S+/.exec(label) ?? [];
   // A key press renders the page again, and changes only a few of its rows.
   return useMemo(
     () => (
@@ -75,7 +75,8 @@ function Row({
           ))}
           {isMessage ? (
             <>
-              <b>{name}</b> {rest.join(" ")}
+              <b>{name}</b>
+              {label.slice(name.length)}
             </>
           ) : (
             label

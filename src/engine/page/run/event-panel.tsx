@@ -11,7 +11,7 @@ const TONES: Readonly<Record<string, string>> = { "+ ": "good", "- ": "bad", "~ 
 
 export function EventPanel({ run: { lanes, events }, event }: { run: RunPage; event: PageEvent }) {
   const { number, atMs, kind, from, to, label, design, details } = event;
-  const isMessage = kind === "arrived" || kind === "missed";
+  const isMessage = kind === "arrived" || kind === "partial" || kind === "missed";
   const links = [
     ["Follows from", events.filter((each) => each.number === event.cause)],
     ["Leads to", events.filter((each) => each.cause === number)],

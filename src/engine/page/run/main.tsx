@@ -58,7 +58,9 @@ function Page({ run }: { run: RunPage }) {
     <>
       <header>
         <h1>{run.title}</h1>
-        <span class="muted">{run.summary}</span>
+        <span class="muted">
+          {run.summary}. {run.leftOut}
+        </span>
         <label>
           <input type="checkbox" checked={showsMinor} onChange={() => setShowsMinor(!showsMinor)} />{" "}
           All timers
