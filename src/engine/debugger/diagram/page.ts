@@ -7,10 +7,11 @@ import { EngineError } from "../../base/errors.ts";
 import type { Detail, PageEvent, RunPage } from "../../base/run-page.ts";
 import { pluralized } from "../../base/text.ts";
 import type { CausalLog } from "../../sim/world/causes.ts";
+import { isCommand } from "../inspect/chain.ts";
 import { cutText } from "../inspect/fold.ts";
 import { type EventReport, reportEvents } from "../inspect/reports.ts";
 import { timerText } from "../inspect/timer-names.ts";
-import { COMMAND_PREFIX, plainText } from "../inspect/why.ts";
+import { plainText } from "../inspect/why.ts";
 import { causeOf, isTimer, timerOf } from "../verbs/cause-of.ts";
 import { historyOf, type SessionAccess } from "../verbs/session-access.ts";
 import type { DiagramRow } from "./svg.ts";
@@ -28,6 +29,7 @@ export function pageOf(
   session: SessionAccess,
   lanes: readonly string[],
   rows: readonly DiagramRow[],
+  leftOut: string,
 ): { html: string; summary: string } | null {
   const history = historyOf(session, "diagram");
   if (session.page === null)
@@ -63,7 +65,7 @@ export function pageOf(
     events.length === 0 ? "" : `, from ${events[0]?.number} to ${events.at(-1)?.number}`;
   const summary = `${events.length} of ${pluralized(causes.last - history.first + 1, "event")}${range}`;
   return {
-    html: htmlOf({ title: history.worldLine, summary, lanes, events }, session.page),
+    html: htmlOf({ title: history.worldLine, summary, leftOut, lanes, events }, session.page),
     summary,
   };
 }
@@ -74,7 +76,7 @@ function pageEventOf(
   lanes: readonly string[],
   { steps, design, details, changesData }: EventReport,
 ): PageEvent {
-  const { number, atMs, text } = event;
+  const { number, atMs } = event;
   const isMinor = isTimer(event) && steps.length === 0 && !changesData;
   return {
     number,
@@ -83,7 +85,7 @@ function pageEventOf(
     design,
     label: isTimer(event) ? `timer: ${timerText(timerOf(event))}` : label,
     cause: causeOf(causes, event, lanes).number,
-    kind: text.startsWith(COMMAND_PREFIX) ? "command" : isMinor ? "minor" : kind,
+    kind: isCommand(event) ? "command" : isMinor ? "minor" : kind,
     from: lanes.indexOf(from),
     to: lanes.indexOf(to),
     details: trimmed(details, `\`show ${number} all\``, { length: EVENT_LENGTH_MAX }),

@@ -41,7 +41,7 @@ export function awaitOutcomes(
   return requests.flatMap((each) => {
     const lines = (): string[] => [ended(each), ...noteLines(each)];
     if (!isStarted || outcomeText(each) !== null) return lines();
-    trace.started.push(() => (outcomeText(each) === null ? null : lines().join("\n")));
+    trace.awaitAnswer(() => (outcomeText(each) === null ? null : lines().join("\n")));
     return requestLine(each);
   });
 }
