@@ -28,7 +28,8 @@ async function confirmedLate(
   for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
   let state = planned;
   const bodies = (id: string): Record<string, object> => {
-    const births = Object.entries({ a: "aa", b: "bb", c: state.birth }).filter(
+    const isRemoved = [...a.asked, ...b.asked].some((each) => each.includes("/members/remove"));
+    const births = Object.entries({ a: "aa", b: "bb", c: isRemoved ? null : state.birth }).filter(
       ([, birth]) => birth !== null,
     );
     const census = {

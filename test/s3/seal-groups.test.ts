@@ -58,9 +58,9 @@ class Bench {
     return true;
   }
 
-  /** Returns the syncs and waits that it took. */
+  /** Returns the syncs and waits that it took. It does not wait for the buffers of unfinished drafts. */
   run(): string[] {
-    while (this.step());
+    while (this.events.some(({ name }) => name !== "buffer")) this.step();
     return this.done.splice(0).filter((name) => name !== "write" && name !== "rename");
   }
 
