@@ -59,7 +59,7 @@ test("a bare `cairn repl` offers the fixtures, and the chosen one suggests comma
     "table-four",
     "cairn> ",
   );
-  await screen.type("tab\t", "table-four");
+  await screen.type("table-f\t", "table-four");
   await screen.type(
     "\r",
     "leader a",

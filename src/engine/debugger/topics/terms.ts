@@ -29,6 +29,7 @@ export const TERMS: Readonly<Record<string, string>> = {
   logorder:
     "The primary's file `merge/logorder` lists the hash of each entry in the order of the log.",
   mark: "A mark is a named event in a node, which is shown in brackets and at which `break mark` can stop.",
+  not: "`why not` explains what has not happened; `help why not` has its forms.",
   position:
     "The primary's file `merge/position.NODE` has the size and root that this secondary has verified.",
   prefix: "A mirror's prefix is the transaction up to which it has all of them.",
