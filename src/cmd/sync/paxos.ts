@@ -12,6 +12,7 @@ import {
 } from "../../engine/client/cluster.ts";
 import { discoverCluster, listedCluster } from "../../engine/client/discover.ts";
 import { countdown } from "../../engine/os/pause.ts";
+import { trimLimitText } from "../../engine/paxos/trim-limit.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -49,7 +50,9 @@ const status = command({
           paxos.nonVoters.includes(id) ||
           paxos.phase === "syncing");
       // Only the leader decides trimming, so only it reports that.
-      const trim = paxos?.trim ? `to ${paxos.trim.next}: ${trimLimitText(paxos.trim, value)}` : "-";
+      const trim = paxos?.trim
+        ? `to ${paxos.trim.next}: ${leaderLimitText(paxos.trim, value)}`
+        : "-";
       return [id, ...COLUMNS.map((name) => paxos?.[name] ?? "-"), isVoteless ? "no" : "yes", trim];
     });
     await ctx.answer(
@@ -100,7 +103,7 @@ const trim = command({
       done = await requestCluster(cluster, "POST /paxos/trim", leftMs());
       if (done.version !== 0) versions = [...versions, done.version];
     }
-    const reason = trimLimitText(done, (await fetchLeaderStatus(cluster, ctx.timeoutMs)).status);
+    const reason = leaderLimitText(done, (await fetchLeaderStatus(cluster, ctx.timeoutMs)).status);
     const { next } = done;
     const what =
       next > from
@@ -149,32 +152,11 @@ async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<v
   }
 }
 
-/** Explains why the leader cannot trim more Paxos versions. */
-export function trimLimitText(
-  { by, waitMs }: { readonly by: string; readonly waitMs: number },
+/** Explains why the leader cannot trim more, and names the holders that its status lists. */
+export const leaderLimitText = (
+  trim: Parameters<typeof trimLimitText>[0],
   status: NodeStatus | null,
-): string {
-  switch (by) {
-    case "keep":
-      return "the newest versions are kept";
-    case "hold":
-      return holdsOf(status) || "trimming is held for an unknown node";
-    case "new-leader":
-      return `a new leader does not trim for ${Math.ceil(waitMs / 1_000)} s, as the previous leader's holds may still be live`;
-    case "apply":
-      return "the leader has not applied more";
-    case "commit":
-      return "the leader is writing earlier trims to its store";
-    case "count":
-      return "one proposal cannot trim more";
-    case "trim":
-      return "a trim is under way";
-    case "proposals":
-      return "proposals are under way";
-    default:
-      return `member ${by} has not caught up further`;
-  }
-}
+): string => (trim.by === "hold" && holdsOf(status)) || trimLimitText(trim);
 
 function holdsOf(status: NodeStatus | null): string {
   return (status?.sync?.holds ?? [])

@@ -21,7 +21,7 @@ import { formatTable } from "../cli/table.ts";
 import { syncForce, syncTrace } from "./live.ts";
 import { syncOffline } from "./offline.ts";
 import { syncPause, syncResume } from "./pause.ts";
-import { trimLimitText } from "./paxos.ts";
+import { leaderLimitText } from "./paxos.ts";
 
 const status = command({
   name: "debug sync status",
@@ -121,7 +121,7 @@ async function explainTrim(
     );
   const { trim, last } = leader.paxos;
   const { first, next } = trim;
-  const reason = trimLimitText(trim, leader);
+  const reason = leaderLimitText(trim, leader);
   const due =
     next > first ? `versions ${first} to ${next - 1} can be trimmed` : "nothing can be trimmed";
   const grownBytes = answers

@@ -1,7 +1,9 @@
 /**
  * What a node's other parts may know of its replica. Every function only reads the core's state.
  */
+
 import type { MemberCore } from "../assembly/member.ts";
+import type { OwedWork } from "../base/backlog.ts";
 import { equalBytes } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
@@ -13,7 +15,7 @@ import { type ReplicaFacts, replicaFacts } from "../paxos/paxos.ts";
 import { isInSuccession } from "../paxos/queries.ts";
 import { type View, viewAt } from "../paxos/services/view.ts";
 import { isStillSilent, leadsMajority, lostMembers } from "../paxos/silence.ts";
-import { type TrimFacts, trimFacts } from "../paxos/trim.ts";
+import { owedTrim, type TrimFacts, trimFacts } from "../paxos/trim.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { explainSyncState, type SyncStatus, statusOf } from "../sync/status.ts";
 import { mustAbstain } from "../sync/sync.ts";
@@ -28,6 +30,7 @@ export type ReplicaView = {
   memberIds(): readonly NodeId[];
   /** Returns how far the Paxos history could be trimmed, or null unless this node leads. */
   trim(): TrimFacts | null;
+  backlog(): OwedWork[];
   sync(): SyncStatus;
   /** Lines that explain why the replica is or is not syncing. */
   explainSync(): readonly string[];
@@ -66,6 +69,7 @@ export function replicaView({ core, monotonicMs, read, refusalOf }: ReplicaSourc
     map: () => core.state.map,
     memberIds: () => core.state.map.members.map(({ id }) => id),
     trim: () => trimFacts(core.state, monotonicMs()),
+    backlog: () => owedTrim(core.state, monotonicMs()),
     sync: () => statusOf(core.sync, monotonicMs()),
     explainSync: () => explainSyncState(core.sync, facts(), monotonicMs()),
     hasQuorum() {

@@ -6,6 +6,7 @@
  * keeps what a member has missed, within the limits of `absence.ts`. A long backlog is spread over
  * several store commits.
  */
+import type { OwedWork } from "../base/backlog.ts";
 import { readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { binarySearch } from "../base/search.ts";
@@ -19,6 +20,7 @@ import { historyVersion, type PaxosService } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { isMajorityLowOnSpace, LOW_SPACE_BATCH } from "./space.ts";
 import type { PaxosState, StepContext } from "./state.ts";
+import { trimLimitText } from "./trim-limit.ts";
 
 /** The number of recent versions that a real node keeps when the history is trimmed. */
 export const KEEP_COUNT = 500;
@@ -120,6 +122,15 @@ export function trimFacts(
   if (trimInFlight(state)) return { first, next: first, by: "trim", waitMs: 0 };
   const { limit, by } = trimLimit(state, monotonicMs, isAsked);
   return { first, next: Math.max(first, limit), by, waitMs: 0 };
+}
+
+/** The trim that is due, if something keeps this leader from it. */
+export function owedTrim(state: PaxosState, monotonicMs: number): OwedWork[] {
+  const { first, last, config } = state;
+  const facts = trimFacts(state, monotonicMs);
+  if (facts?.next !== first || last - first < trimDueCount(config.keepCount)) return [];
+  const subject = `the versions ${first} to ${last - config.keepCount}`;
+  return [{ job: "trimming", subject, reason: trimLimitText(facts) }];
 }
 
 /**

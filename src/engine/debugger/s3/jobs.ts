@@ -107,6 +107,7 @@ const repaired: Condition<S3Sim> = {
     const rows = newestRows(sim);
     const chunks = rows === null ? [] : unrepaired(sim, rows, name).slice(0, CHUNKS_SHOWN_MAX);
     const workOf = (node: S3Node): OwedWork[] => [
+      ...node.check.owed(),
       ...awaitedMembers(node, chunks),
       ...chunks.flatMap((chunk) => owedRepairOf(node, chunk)),
       ...jobsOf(node, "upkeep"),

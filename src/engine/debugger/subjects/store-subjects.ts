@@ -4,6 +4,7 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { owedTrim } from "../../paxos/trim.ts";
 import type { PaxosCluster } from "../../sim/paxos/world.ts";
 import { authoritativeStores, KvProbe } from "../../sim/probes/kv.ts";
 import type { ScriptedPaxos } from "../../sim/sync/scripted.ts";
@@ -79,6 +80,14 @@ export const syncSubject = (paxos: ScriptedPaxos): Subject => ({
   },
   roles: () => paxosRoles(paxos),
   probes: () => [new KvProbe(paxos)],
+  backlog: () =>
+    paxos.nodeIds.flatMap((node) => {
+      const state = paxos.isUp(node) ? paxos.stateOf(node) : null;
+      return (state ? owedTrim(state, paxos.monotonicMs(node)) : []).map((work) => ({
+        node,
+        work,
+      }));
+    }),
   work: (up, turn) => [
     ...up.flatMap((id) => [`kv put k ${turn} at=${id} start`, `kv get k at=${id} start`]),
     "paxos trim",

@@ -3,8 +3,9 @@
  * cursors, ends abandoned subscribers, records which copies have stopped, and trims the feeds. Every
  * node wakes its waiting readers.
  */
+import { OWED_PER_JOB_MAX, type OwedWork } from "../../base/backlog.ts";
 import { EngineError } from "../../base/errors.ts";
-import { escapeLine } from "../../base/text.ts";
+import { escapeLine, pluralized } from "../../base/text.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { commit, type S3Deps } from "../chunks/deps.ts";
 import { COPY_SILENCE_MS_MAX, REPORTING_READER } from "../metadata/feed/copies.ts";
@@ -81,6 +82,21 @@ export class FeedWorker {
     const cancel = this.deps.timer(ms, "feed", reader);
     this.readers.add(reader);
     return woken;
+  }
+
+  /** The changes that webhooks and subscriptions have yet to take. Only the leader lists them. */
+  owed(): OwedWork[] {
+    const { deps } = this;
+    if (deps.leader() !== deps.self) return [];
+    const owed = deps.read((rows) =>
+      subscribersIn(rows, null).flatMap(({ type, feed, name, cursor, failure }): OwedWork[] => {
+        const head = feedOf(rows, feed);
+        if (type === "listener" || head === null || head.count <= cursor) return [];
+        const subject = `${pluralized(head.count - cursor, "change")} of ${head.bucket} to the ${type} ${name}`;
+        return [{ job: "delivery", subject, reason: failure || "it has not confirmed them yet" }];
+      }),
+    );
+    return owed.slice(0, OWED_PER_JOB_MAX);
   }
 
   *turn(): Task {

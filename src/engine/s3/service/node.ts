@@ -149,10 +149,13 @@ export class S3Node {
     const { deps, postponed } = this;
     const owed =
       unlessFailed(() => [
+        ...this.check.owed(),
         ...owedRepairs(this),
         ...this.converter.owed(),
         ...this.rebalancer.owed(),
+        ...this.diskMigrator.owed(),
         ...this.owedCollections(),
+        ...this.feed.owed(),
       ]) ?? [];
     if (postponed === null || deps.monotonicMs() - postponed.atMs >= POSTPONED_MS) return owed;
     const reason = `its last round was postponed: ${postponed.why}`;

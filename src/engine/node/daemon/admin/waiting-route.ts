@@ -47,7 +47,11 @@ async function gatherWaits(parts: DaemonState): Promise<Gathered<ListedWait>> {
 async function gatherBacklog(parts: DaemonState): Promise<Gathered<OwedWork>> {
   const { member, services, s3 } = parts;
   if (parts.isClosing) return { rows: [], isPartial: true };
-  const own = [...logBacklog(member?.log.status() ?? null), ...s3.owedWork()];
+  const own = [
+    ...(member?.replica.backlog() ?? []),
+    ...logBacklog(member?.log.status() ?? null),
+    ...s3.owedWork(),
+  ];
   const { rows, isPartial } = await fromWorkers(services?.volumes.backlog() ?? []);
   return { rows: [...own, ...rows], isPartial };
 }

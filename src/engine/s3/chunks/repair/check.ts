@@ -6,6 +6,7 @@
  * no further sample while S3 is unchanged, so that they can spin down.
  */
 
+import type { OwedWork } from "../../../base/backlog.ts";
 import { SavedCursor } from "../../../host/saved-cursor.ts";
 import { forEachTask, type Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
@@ -130,6 +131,13 @@ export class MissingCopyCheck {
     const eachMs = (this.parts.deps.monotonicMs() - sinceMs) / passedCount;
     const remainingMs = passedCount === 0 ? null : Math.round(leftCount * eachMs);
     return { share: 1 - leftCount / Math.max(1, counts.all), remainingMs };
+  }
+
+  owed(): OwedWork[] {
+    if (!this.isRefilling) return [];
+    const share = Math.floor(100 * (this.progress?.share ?? 0));
+    const reason = `it looks for the files that it lacks, and has been through ${share}% of the chunks`;
+    return [{ job: "repair", subject: "its disks' chunks", reason }];
   }
 
   *run(): Task {

@@ -2,6 +2,7 @@
  * Leaves each chunk on one disk of the node, none on a disk that is being emptied, and no small one in
  * the node's directory while it has data disks (docs/design/disks.md). No metadata changes for that.
  */
+import type { OwedWork } from "../../../base/backlog.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { sleep } from "../../../host/host.ts";
@@ -48,12 +49,28 @@ export class DiskMigrator {
   /** The count of disk changes at the last pass, and when that ended. */
   private tried: { readonly changes: number; readonly atMs: number } | null = null;
   private rowsTriedMs = -RETRY_MS;
+  /** Why the last move of this pass that failed did so, or null. */
+  private failure: string | null = null;
 
   constructor(deps: S3Deps, store: ChunkStore, lock: TaskMutex) {
     this.deps = deps;
     this.store = store;
     this.lock = lock;
     this.saved = new SavedCursor(deps, "s3/settled", settledRow, { disks: "" });
+  }
+
+  owed(): OwedWork[] {
+    const reason = this.failure ?? "it moves them to its other disks, and then looks again";
+    const isBlocked = this.failure !== null;
+    return this.deps
+      .chunkDisks()
+      .filter(({ isEmptying }) => isEmptying)
+      .map(({ name }) => ({
+        job: "migration",
+        subject: `the chunks on ${name}`,
+        reason,
+        isBlocked,
+      }));
   }
 
   *settleSoon(): Task {
@@ -78,6 +95,7 @@ export class DiskMigrator {
     if (disks === saved.value.disks && changes === (tried?.changes ?? 0)) return;
     if (isRepeated && deps.monotonicMs() - tried.atMs < RETRY_MS) return;
     yield* saved.save({ disks: "" });
+    this.failure = null;
     // An upload can still end on a disk that is being emptied.
     let isDone = !(yield* this.store.lane.call("isEmptying"));
     const move = (ids: readonly ChunkId[]): Task =>
@@ -102,12 +120,16 @@ export class DiskMigrator {
 
   private *moveAll(ids: readonly ChunkId[], width: number, move: (id: ChunkId) => Task): Task {
     const { deps } = this;
+    const postpone = ({ message }: EngineError): void => {
+      this.failure = message;
+      deps.mark("table.work-postponed", message);
+    };
     function* attempt(id: ChunkId): Task {
       try {
         yield* move(id);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        deps.mark("table.work-postponed", error.message);
+        postpone(error);
       }
     }
     for (let at = 0; at < ids.length; at += width)

@@ -42,7 +42,7 @@ export class BlockReader {
         leftMs: waiterOf([...waiting.values()]).wait()?.leftMs ?? null,
       }),
     };
-    let isUnreachable = false;
+    const silent: NodeId[] = [];
     for (let next = 0; next < sources.length || waiting.size > 0; next++) {
       const source = sources[next];
       if (source !== undefined) waiting.set(source, this.ask(source, id, index));
@@ -58,7 +58,7 @@ export class BlockReader {
         waiting.delete(node);
         const answer = call.result();
         if (answer.kind !== "chunk.block") {
-          isUnreachable = true;
+          silent.push(node);
           this.failed(node);
           continue;
         }
@@ -70,9 +70,15 @@ export class BlockReader {
         deps.call(node, { kind: "chunk.suspect", id });
       }
     }
+    const what = `block ${index} of chunk ${chunkName(id)}`;
+    if (silent.length > 0)
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${what} cannot be read: no answer from ${silent.join(", ")}`,
+      );
     throw new EngineError(
-      isUnreachable ? "UNAVAILABLE" : "CHUNK_UNREADABLE",
-      `no intact copy of block ${index} of chunk ${chunkName(id)} on ${sources.join(", ") || "any member"}`,
+      "CHUNK_UNREADABLE",
+      `no intact copy of ${what} on ${sources.join(", ") || "any member"}`,
     );
   }
 
