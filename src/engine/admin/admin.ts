@@ -46,6 +46,8 @@ export type AdminCall<R extends AdminRouteName = AdminRouteName> = {
   readonly body: BodyOf<R>;
   /** The authenticated caller, whose grants limit access to keys and volumes. */
   readonly caller: KvCaller;
+  /** Whether the caller has only the read token. */
+  readonly isReader: boolean;
   /** The client's timeout, from a request header. The handler should answer before it, even without an outcome. */
   readonly timeoutMs: number | undefined;
 };
@@ -121,7 +123,8 @@ export function dispatchAdmin(
     const [, name = "", snapshot = ""] = resource.pattern.exec(path) ?? [];
     const handle = (body: object): HttpAnswer | Promise<HttpAnswer> => {
       const handler = view.handlers[route] as (call: object) => object;
-      const result = handler({ request, name, snapshot, query, body, caller, timeoutMs });
+      const isReader = who === "reader";
+      const result = handler({ request, name, snapshot, query, body, caller, isReader, timeoutMs });
       return spec.answer === undefined ? (result as HttpAnswer) : asJson(result);
     };
     return spec.body === undefined ? handle({}) : withBody(request, spec, handle);

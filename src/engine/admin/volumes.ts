@@ -106,7 +106,7 @@ export function answerVolumeCall(node: VolumeNode, call: VolumeCall): object {
 
 type LaneHandlers = {
   readonly [R in VolumeRoute]: (
-    call: Omit<AdminCall<R>, "request" | "caller">,
+    call: Omit<AdminCall<R>, "request" | "caller" | "isReader">,
   ) => Task<RouteResult<R>>;
 };
 

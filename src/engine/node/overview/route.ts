@@ -13,7 +13,7 @@ import { findingsIn, runDoctorChecks } from "../../health/findings.ts";
 import type { DoctorFinding, Overview } from "../../health/overview.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
 import type { HttpHandler, HttpRequest } from "../../http/types.ts";
-import type { AdminNode } from "../../operations/admin-calls.ts";
+import type { AdminAnswer, AdminNode } from "../../operations/admin-calls.ts";
 import {
   gatherReports,
   REPORT_TIMEOUT_MS,
@@ -21,6 +21,7 @@ import {
   type ReportSource,
   surveyNodes,
 } from "../../operations/gather.ts";
+import { withoutObjectKeys } from "../../s3/metadata/feed/failure.ts";
 
 /** The minimum pause between two polls of all members for the cluster overview. */
 const PAUSE_MS = 200;
@@ -75,6 +76,16 @@ export const httpReportSource = (
   },
 });
 
+/** A round is shared, so it may hold only what the caller with the fewest rights may see. */
+const forReaders = (source: ReportSource): ReportSource => ({
+  ...source,
+  *read(route) {
+    const answer = yield* source.read(route);
+    if (route !== "GET /s3/status") return answer;
+    return withoutObjectKeys(answer as AdminAnswer<"GET /s3/status">) as typeof answer;
+  },
+});
+
 function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): ReportSource[] {
   const { clusterId, adminToken, readToken } = node;
   const sourceOf = (member: MemberConfig): ReportSource => {
@@ -96,7 +107,7 @@ function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): 
       const reply = await fetchAdmin({ ...callee, token: readToken ?? adminToken }, route, askMs);
       return readToken !== null && reply.status === 403 ? fetchAdmin(callee, route, askMs) : reply;
     };
-    return httpReportSource(callee, get);
+    return forReaders(httpReportSource(callee, get));
   };
   // This node comes first, so that its view counts when no other is better.
   return node.members

@@ -57,6 +57,7 @@ import {
 import { createKey, listKeys, revokeKey, updateKey } from "../../../s3/admin/keys.ts";
 import { bucketNames, readUsage, setQuota } from "../../../s3/api/usage.ts";
 import { commit } from "../../../s3/chunks/deps.ts";
+import { withoutObjectKeys } from "../../../s3/metadata/feed/failure.ts";
 import { describeEvent } from "../../events/event.ts";
 import { joinRoute } from "../../join/admission.ts";
 import { JOIN_PATH } from "../../join/exchange.ts";
@@ -331,7 +332,8 @@ const s3Handlers = (
   { admin, signIn, secret }: S3Host,
   node: NodeIdentity,
 ): AdminHandlers<RoutesBelow<"/s3/">> => ({
-  "GET /s3/status": () => admin.status(),
+  "GET /s3/status": ({ isReader }) =>
+    isReader ? withoutObjectKeys(admin.status()) : admin.status(),
   "GET /s3/access": async () => ({ ...(await admin.access()), node }),
   "GET /s3/keys": ({ query }) => toPromise(listKeys(admin, query.get("digests") !== null)),
   "POST /s3/keys": ({ body }) => toPromise(createKey(admin, body)),

@@ -14,6 +14,24 @@ export const isStopped = (stored: string | null): boolean => stored?.startsWith(
 /** Whether the subscriber has failed on a change, before it stopped or without that. */
 export const isFailing = (stored: string): boolean => stored !== "" && stored !== STOPPED;
 
+type Lag = { readonly type: string; readonly failure: string | null; readonly key: string | null };
+
+/** A status for holders of the read token, who may see no object's key. A copy's own reason can quote one. */
+export function withoutObjectKeys<Status extends { subscribers?: readonly Lag[] | undefined }>(
+  status: Status,
+): Status {
+  const failureOf = ({ type, failure }: Lag): string | null => {
+    if (type === "webhook" || failure === null) return failure;
+    return isStopped(failure) ? STOPPED : "its copy reports an error";
+  };
+  const subscribers = status.subscribers?.map((lag) => ({
+    ...lag,
+    failure: failureOf(lag),
+    key: null,
+  }));
+  return { ...status, subscribers };
+}
+
 export function stoppedFailure(stored: string): string {
   const whole = `${STOPPED}; ${stored}`;
   return stored !== "" && utf8(whole).length <= FAILURE_BYTES_MAX ? whole : STOPPED;
