@@ -10,7 +10,7 @@ import { fetchStatuses, namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log/client.ts";
 import { toPromise } from "../../engine/host/task.ts";
-import { stepsAwaited } from "../../engine/log/api/backlog.ts";
+import { owedPublications, stepsAwaited } from "../../engine/log/api/backlog.ts";
 import { assessLogLoss, logLossText, parseBurnOption } from "../../engine/operations/log/burn.ts";
 import {
   fetchMergeView,
@@ -234,6 +234,8 @@ type Explained = {
   }[];
   /** The entries that each storage node does not know to be signed, or null if it has not said. */
   readonly storages: readonly { readonly id: string; readonly unsettledCount: number | null }[];
+  /** A sentence for each target that lacks signed entries. */
+  readonly unpublished: readonly string[];
   readonly notes: readonly string[];
 };
 
@@ -266,6 +268,9 @@ export function explainQuorum(
     storages: nodes
       .filter(({ roles }) => roles.includes("storage"))
       .map(({ id, unsettledCount = null }) => ({ id, unsettledCount })),
+    unpublished: owedPublications(merge).map(
+      ({ subject, reason }) => `The publication of ${subject} waits: ${reason}.`,
+    ),
     notes,
   };
 }
@@ -296,6 +301,7 @@ export function quorumExplanationText(explained: Explained, nowMs: number): stri
     ...stepsAwaited({ currentSize, signedSize, signableSize: reading.size ?? 0, storages }),
     ...(next === null ? [] : [quorumShortfallText(next)]),
     ...(all === null || all.size === next?.size ? [] : [quorumShortfallText(all)]),
+    ...explained.unpublished,
   ];
   return [
     [

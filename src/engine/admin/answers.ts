@@ -489,6 +489,10 @@ export const s3Status = {
   isMaster: flag,
   transfers: uint,
   down: texts,
+  /** Those of `down` that do not answer, and are not merely full. 0.9.0 omits this. */
+  away: optional(texts),
+  /** Whether this node looks for the files that its disks lack. 0.9.0 omits this. */
+  isRefilling: optional(flag),
   /** The chunks of which this node has found too few intact files. 0.9.0 omits this. */
   lostChunks: optional(uint),
   /** The files of this node that readers have reported, and that it has yet to check. */

@@ -12,6 +12,7 @@ export type BackgroundJob =
   | "migration"
   | "delivery"
   | "upkeep"
+  | "election"
   | "trimming"
   | "takeover"
   | "resync"
@@ -36,6 +37,12 @@ export type OwedWork = Obstacle & { readonly job: BackgroundJob; readonly subjec
 
 /** A worker lists at most this many of its subjects. */
 export const OWED_PER_JOB_MAX = 20;
+
+/** Whether one node's list may leave out subjects of a job. */
+export const isCutShort = (owed: readonly OwedWork[]): boolean =>
+  Map.groupBy(owed, ({ job }) => job)
+    .values()
+    .some(({ length }) => length >= OWED_PER_JOB_MAX);
 
 /** The reason as a sentence. `sources` replace the bare names of the nodes that owe a message. */
 export const obstacleText = ({ reason, wait }: Obstacle, sources?: readonly string[]): string =>

@@ -66,6 +66,7 @@ const REASONS = {
     goesOn: true,
   },
   "sync-pause": { text: "`sync resume`, since it is paused after the step %", goesOn: true },
+  "sync-space": { text: "free space on its own disk, which is full", goesOn: true },
   "sync-grant": { text: "a transfer", messages: ["sync.grant", "sync.req"], goesOn: true },
   "sync-start": {
     text: "a snapshot, which needs a hold on trimming from the leader",

@@ -62,7 +62,7 @@ export function fewCopiesAdvice(
 ): string {
   const absent = nodes.filter(({ isReached }) => !isReached).map(({ id }) => id);
   return absent.length === 0
-    ? "if that lasts, make room on the nodes that are full, then run `cairn s3 scrub`"
+    ? "`cairn debug waiting` says what the repairs wait for; if nodes are full, make room, then run `cairn s3 scrub`"
     : `bring back or replace ${absent.join(", ")}, or add a member or disk space, so that the others can rebuild them`;
 }
 

@@ -157,6 +157,8 @@ export function checkReachability(survey: Survey): CheckFinding[] {
     const gist = `node ${id} ${isDown(id) ? "is down" : "gives no report"}`;
     return [{ node: id, problem: `gives no report: ${error.message}`, gist, fix }];
   });
+  const isSyncing = (id: string): boolean =>
+    nodes.some((node) => node.id === id && node.status?.sync?.synchronizing === true);
   const broken = links
     .filter(({ peer }) => peer.error !== null && !isDown(peer.id))
     .filter(({ peer }) => !nodes.some(({ id, leadsTo }) => id === peer.id && leadsTo !== undefined))
@@ -164,7 +166,10 @@ export function checkReachability(survey: Survey): CheckFinding[] {
       node: from,
       problem: `cannot reach ${peer.id} at ${peer.address}: ${peer.error}`,
       gist: cannotReachText(from, peer.id),
-      fix: invitedAdvice(peer.id, nodes) + fixForLink(from, peer),
+      fix:
+        isSyncing(peer.id) && peer.cause !== "unresolved" && peer.cause !== "blocked"
+          ? `${peer.id} copies a store, and admits a member that has joined meanwhile only after that. If the link stays broken then, run \`cairn doctor\` again`
+          : invitedAdvice(peer.id, nodes) + fixForLink(from, peer),
     }));
   const narrow = links
     .filter(({ peer }) => peer.dropsLargePackets === true)

@@ -75,7 +75,7 @@ export function pendingStepsOf(
   ];
 }
 
-function syncStep({ phase, provider, copy }: SyncStatus): PendingStep {
+function syncStep({ phase, provider, copy, pause }: SyncStatus): PendingStep {
   const copied =
     copy === null
       ? ""
@@ -85,13 +85,14 @@ function syncStep({ phase, provider, copy }: SyncStatus): PendingStep {
       ? `, and versions up to ${copy.replayedTo} of ${Math.max(copy.replayedTo, copy.newest)}`
       : "";
   const from = provider === null ? "looks for a provider" : `copies the store of ${provider}`;
+  const paused = pause?.isReached === true ? ", but an operator has paused that" : "";
   const progress = copy?.progress ?? null;
   const share = phase === "copying" && progress !== null ? progress.percent / 100 : 0;
   const percent = Math.floor(
     SYNC_PERCENT[phase] + (SYNC_PERCENT.replaying - SYNC_PERCENT.copying) * share,
   );
   return {
-    ...pendingStep("store", "sync", percent, `${phase}: ${from}${copied}${replayed}`),
+    ...pendingStep("store", "sync", percent, `${phase}: ${from}${copied}${replayed}${paused}`),
     etaMs: phase === "copying" ? (progress?.etaMs ?? null) : null,
   };
 }

@@ -8,6 +8,7 @@ import { equalBytes } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import { paxosBacklog } from "../paxos/backlog.ts";
 import { anyMemberOf, type ClusterMap, invitationRow } from "../paxos/cluster/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import { whyNoVote } from "../paxos/eligibility.ts";
@@ -15,7 +16,7 @@ import { type ReplicaFacts, replicaFacts } from "../paxos/paxos.ts";
 import { isInSuccession } from "../paxos/queries.ts";
 import { type View, viewAt } from "../paxos/services/view.ts";
 import { isStillSilent, leadsMajority, lostMembers } from "../paxos/silence.ts";
-import { owedTrim, type TrimFacts, trimFacts } from "../paxos/trim.ts";
+import { type TrimFacts, trimFacts } from "../paxos/trim.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { explainSyncState, type SyncStatus, statusOf } from "../sync/status.ts";
 import { mustAbstain } from "../sync/sync.ts";
@@ -69,7 +70,7 @@ export function replicaView({ core, monotonicMs, read, refusalOf }: ReplicaSourc
     map: () => core.state.map,
     memberIds: () => core.state.map.members.map(({ id }) => id),
     trim: () => trimFacts(core.state, monotonicMs()),
-    backlog: () => owedTrim(core.state, monotonicMs()),
+    backlog: () => paxosBacklog(core.state, monotonicMs()),
     sync: () => statusOf(core.sync, monotonicMs()),
     explainSync: () => explainSyncState(core.sync, facts(), monotonicMs()),
     hasQuorum() {

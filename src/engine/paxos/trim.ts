@@ -26,6 +26,8 @@ import { trimLimitText } from "./trim-limit.ts";
 export const KEEP_COUNT = 500;
 /** A trim is worth a proposal only once the newest version is this far from the oldest. */
 export const trimDueCount = (keepCount: number): number => keepCount + Math.ceil(keepCount / 2);
+export const isTrimDue = ({ first, last, config }: PaxosState): boolean =>
+  last - first >= trimDueCount(config.keepCount);
 export const TRIM_COUNT_MAX = 500;
 /** A member that lags by more than this plus `lagCount` is far behind. */
 const CATCH_UP_COUNT_MAX = 1_000;
@@ -128,7 +130,7 @@ export function trimFacts(
 export function owedTrim(state: PaxosState, monotonicMs: number): OwedWork[] {
   const { first, last, config } = state;
   const facts = trimFacts(state, monotonicMs);
-  if (facts?.next !== first || last - first < trimDueCount(config.keepCount)) return [];
+  if (facts?.next !== first || !isTrimDue(state)) return [];
   const subject = `the versions ${first} to ${last - config.keepCount}`;
   return [{ job: "trimming", subject, reason: trimLimitText(facts) }];
 }
@@ -139,8 +141,8 @@ export function owedTrim(state: PaxosState, monotonicMs: number): OwedWork[] {
  */
 export function dueTrimOps(ctx: StepContext, isAsked = false): Op[] | null {
   const { state, monotonicMs, services } = ctx;
-  const { first, last, config } = state;
-  if (!isAsked && last - first < trimDueCount(config.keepCount)) return null;
+  const { first, last } = state;
+  if (!isAsked && !isTrimDue(state)) return null;
   if (state.applying.applied < first) return null; // the usual case on a busy leader
   const limit = trimFacts(state, monotonicMs, isAsked)?.next ?? first;
   if (limit === first) return null;

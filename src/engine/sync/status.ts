@@ -185,6 +185,7 @@ function whyOf({ requester, config }: SyncState, own: OwnFacts): string {
 
 function waitOf({ requester }: SyncState): string {
   const { phase, provider, awaited, start, durable } = requester;
+  if (requester.isFull) return "it waits for free space on its own disk, which is full";
   if (awaited !== 0) return "it waits for its own disk";
   if (phase === "probing")
     return "it waits for members to report their versions, or for one that can provide";

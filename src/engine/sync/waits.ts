@@ -24,6 +24,7 @@ export function syncWaits(state: SyncState, monotonicMs: number): OpenWait[] {
 
 function syncWait({ requester, config: { self, members, timing } }: SyncState): Wait {
   const { phase, provider, awaited, cursor } = requester;
+  if (requester.isFull) return { reason: "sync-space", from: [], leftMs: null };
   if (awaited !== 0) return { reason: "disk", subject: "the copy", from: [self], leftMs: null };
   if (phase === "probing" || provider === null) {
     const from = members.filter((id) => id !== self);

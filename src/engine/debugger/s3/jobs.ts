@@ -6,6 +6,7 @@ import type { BackgroundJob, OwedWork } from "../../base/backlog.ts";
 import { EngineError, unlessFailed } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { awaitedMembers, owedRepairOf } from "../../s3/chunks/repair/owed.ts";
+import { fileToTakeOver } from "../../s3/chunks/shard-placement.ts";
 import { chunkAt, layoutRulesIn } from "../../s3/metadata/chunk-table.ts";
 import { chunkOfFile, codeName } from "../../s3/metadata/codes.ts";
 import {
@@ -201,4 +202,37 @@ const collected: Condition<S3Sim> = {
   },
 };
 
-export const s3JobConditions: readonly Condition<S3Sim>[] = [repaired, converted, collected];
+/** A sentence for each file that belongs on another member, or null if no node can tell. */
+function misplaced({ cluster }: S3Sim): string[] | null {
+  const table = cluster.nodeAt(cluster.newest())?.table;
+  if (table === undefined) return null;
+  const { deps, placement } = table;
+  const linesOf = (chunk: Chunk): string[] =>
+    placement
+      .staying()
+      .filter((node) => fileToTakeOver(placement, placement.rules(), chunk, node) !== null)
+      .map(
+        (node) =>
+          `chunk ${chunkName(chunk.id)} is listed ${layoutText(chunk)}, and ${node} should have a file of it`,
+      );
+  return unlessFailed(() => deps.read(liveChunks).flatMap(linesOf)) ?? null;
+}
+
+const balanced: Condition<S3Sim> = {
+  name: "BALANCED",
+  summary: "no chunk that is whole has a file that belongs on another member",
+  isJob: true,
+  holds: (sim) => misplaced(sim)?.length === 0,
+  explain: (sim) => ({
+    facts: misplaced(sim)?.slice(0, CHUNKS_SHOWN_MAX) ?? [NO_ROWS],
+    owed: askNodes(sim, (node) => jobsOf(node, "rebalancing", "upkeep")),
+    remedies: ["scrub"],
+  }),
+};
+
+export const s3JobConditions: readonly Condition<S3Sim>[] = [
+  repaired,
+  converted,
+  balanced,
+  collected,
+];

@@ -267,6 +267,10 @@ export class VerbRunner {
   }
 }
 
+/** `resync` stands for `volume.resync-start`, `volume.resync-done` and so on. */
+const marksNamed = (open: RunningSim, word: string): string[] =>
+  (open.marks ?? []).filter((mark) => `.${mark}-`.includes(`.${word}-`));
+
 /** Adds the condition `step(8)` to those of a world, and the bare names of steps and marks. */
 const withStepCondition = (open: RunningSim, watcher: StepWatcher): RunningSim => ({
   ...open,
@@ -277,13 +281,19 @@ const withStepCondition = (open: RunningSim, watcher: StepWatcher): RunningSim =
     );
     const step = isStep ? text : /^step\((.*)\)$/i.exec(text)?.[1];
     if (step !== undefined) return watcher.condition(step, { countsTaken: true });
-    // `resync` stands for `volume.resync-start`, `volume.resync-done` and so on.
-    const marks = (open.marks ?? []).filter((mark) => `.${mark}-`.includes(`.${text}-`));
+    const marks = marksNamed(open, text);
     if (marks.length === 0) return open.condition(text);
     const count = (): number =>
       marks.reduce((sum, mark) => sum + (open.world.trace.marks.get(mark) ?? 0), 0);
     const before = count();
     return () => count() > before;
+  },
+  explain(text) {
+    const shortfall = open.explain(text);
+    const marks = open.conditionNames.includes(text) ? [] : marksNamed(open, text);
+    if (marks.length === 0) return shortfall;
+    const meaning = `it waits for a new mark ${marks.join(" or ")}, and earlier ones do not count`;
+    return { ...shortfall, facts: [meaning, ...shortfall.facts] };
   },
 });
 

@@ -4,16 +4,17 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { owedTrim } from "../../paxos/trim.ts";
+import { paxosBacklog } from "../../paxos/backlog.ts";
 import type { PaxosCluster } from "../../sim/paxos/world.ts";
 import { authoritativeStores, KvProbe } from "../../sim/probes/kv.ts";
 import type { ScriptedPaxos } from "../../sim/sync/scripted.ts";
 import { replicatedKeys } from "../../store/keys.ts";
+import { isPaused } from "../../sync/pause.ts";
 import { PAXOS_DESIGN, SYNC_DESIGN } from "../steps/designs.ts";
 import type { DesignProgress } from "../steps/progress.ts";
 import { type Fact, factsOf, type NodeState } from "./facts.ts";
 import { fateOf } from "./fates.ts";
-import type { Subject } from "./subject.ts";
+import type { NodeWork, Subject } from "./subject.ts";
 
 const REQUEST_STEP = 3;
 const FLAG_OFF_STEP = 14;
@@ -69,6 +70,13 @@ function joinedFacts(paxos: PaxosCluster, progress: DesignProgress): Fact[] {
   return [clusterFact("joined", id, (hasCopy && progress.cast.get("provider")) || "")];
 }
 
+export const storeBacklog = (paxos: ScriptedPaxos): NodeWork[] =>
+  paxos.nodeIds.flatMap((node) => {
+    const state = paxos.isUp(node) ? paxos.stateOf(node) : null;
+    const owed = state ? paxosBacklog(state, paxos.monotonicMs(node)) : [];
+    return owed.map((work) => ({ node, work }));
+  });
+
 export const syncSubject = (paxos: ScriptedPaxos): Subject => ({
   design: {
     ...SYNC_DESIGN,
@@ -80,13 +88,11 @@ export const syncSubject = (paxos: ScriptedPaxos): Subject => ({
   },
   roles: () => paxosRoles(paxos),
   probes: () => [new KvProbe(paxos)],
-  backlog: () =>
-    paxos.nodeIds.flatMap((node) => {
-      const state = paxos.isUp(node) ? paxos.stateOf(node) : null;
-      return (state ? owedTrim(state, paxos.monotonicMs(node)) : []).map((work) => ({
-        node,
-        work,
-      }));
+  backlog: () => storeBacklog(paxos),
+  repairs: () =>
+    paxos.nodeIds.flatMap((id) => {
+      const sync = paxos.isUp(id) ? paxos.syncOf(id) : null;
+      return sync && isPaused(sync.requester) ? `sync resume ${id}` : [];
     }),
   work: (up, turn) => [
     ...up.flatMap((id) => [`kv put k ${turn} at=${id} start`, `kv get k at=${id} start`]),

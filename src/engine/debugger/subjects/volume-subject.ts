@@ -61,6 +61,8 @@ export function volumeSubject(scenario: ScriptedVolumes): Subject {
   const { cluster } = scenario;
   const { paxos } = cluster;
   const first = () => scenario.volumes.values().next().value;
+  const isFaulty = (id: NodeId): boolean =>
+    cluster.gate.mute.has(id) || cluster.world.allFilesOf(id).some((files) => files.isLimited);
   return {
     design: VOLUME_DESIGN,
     roles() {
@@ -80,7 +82,10 @@ export function volumeSubject(scenario: ScriptedVolumes): Subject {
       return [write, `${write} start`, `${write} fua start`, `flush ${name}`, `read ${name}`];
     },
     backlog: () => volumesBacklog(scenario),
-    repairs: () => ["release"],
+    repairs: () => [
+      "release",
+      ...cluster.nodeIds.filter(isFaulty).map((id) => `mirror ${id} resume`),
+    ],
     isSettled() {
       const volume = first();
       const stale = volume === undefined ? [] : staleNodesOf(scenario, volume);

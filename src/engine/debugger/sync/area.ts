@@ -6,6 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING } from "../../paxos/config.ts";
 import { paxosTransitions } from "../../paxos/state.ts";
+import { isTrimDue } from "../../paxos/trim.ts";
 import { runPaxosSeed } from "../../sim/paxos/seed.ts";
 import { NODES_MAX } from "../../sim/paxos/world.ts";
 import type { SeedOptions, SeedReport } from "../../sim/seeds/seed-options.ts";
@@ -16,7 +17,13 @@ import { holdTransitions, providerTransitions, requesterTransitions } from "../.
 import { didYouMean, nodeAmong, type VerbArgs } from "../grammar/words.ts";
 import { leaseEnded, revisionVerbs } from "../kv/verbs.ts";
 import { type PaxosSim, paxosVerbs } from "../paxos/verbs.ts";
-import { nodeState, paxosSubject, syncSubject } from "../subjects/store-subjects.ts";
+import {
+  nodeState,
+  paxosSubject,
+  settledLeader,
+  storeBacklog,
+  syncSubject,
+} from "../subjects/store-subjects.ts";
 import { markNames } from "../topics/mark-names.ts";
 import { type Area, type Condition, defineArea, type Shortfall } from "../verbs/area.ts";
 import { syncExplanation, syncUnlessDown, syncVerbs } from "./verbs.ts";
@@ -121,6 +128,21 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
     summary: "SYNCED(c): the node has a whole store with the newest version, and is in the quorum",
     explain: nodeShortfall,
     holds: ({ scenario }, node) => nodeState(scenario, nodeAmong(scenario.nodeIds, node)) === "up",
+  },
+  {
+    name: "TRIMMED",
+    summary: "the leader has no more old versions than it keeps between two trims",
+    isJob: true,
+    explain: ({ scenario }) => ({
+      facts: [scenario.statusLine()],
+      owed: storeBacklog(scenario),
+      remedies: ["paxos trim"],
+    }),
+    holds({ scenario }) {
+      const leader = settledLeader(scenario);
+      const state = leader === undefined ? null : scenario.stateOf(leader);
+      return state !== null && !isTrimDue(state);
+    },
   },
   {
     name: "LEADING",

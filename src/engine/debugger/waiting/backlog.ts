@@ -1,7 +1,7 @@
 /**
  * Words the background work that the nodes of a world owe. Nodes that say the same share a line.
  */
-import { obstacleText } from "../../base/backlog.ts";
+import { isCutShort, obstacleText } from "../../base/backlog.ts";
 import type { AnyWorld } from "../../sim/world/any-world.ts";
 import type { NodeWork } from "../subjects/subject.ts";
 import { whereaboutsOf, whereaboutsText } from "./whereabouts.ts";
@@ -19,7 +19,11 @@ export function backlogLines(world: AnyWorld, all: readonly NodeWork[]): string[
     };
   });
   const alike = Map.groupBy(rows, ({ name, text }) => `${name}\n${text}`);
-  return [...alike.values()].map(
+  const lines = [...alike.values()].map(
     (group) => `${group[0]?.name} at ${group.map(({ at }) => at).join(", ")}: ${group[0]?.text}`,
   );
+  const cut = [...Map.groupBy(all, ({ node }) => node)].flatMap(([node, own]) =>
+    isCutShort(own.map(({ work }) => work)) ? node : [],
+  );
+  return cut.length === 0 ? lines : [...lines, `more may wait at ${cut.join(", ")}`];
 }

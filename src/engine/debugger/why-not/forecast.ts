@@ -7,6 +7,7 @@ import { movesIn } from "../search/moves.ts";
 import type { Rewinder } from "../search/rewinder.ts";
 import type { ShouldStop } from "../stage/stage.ts";
 import type { ScenarioSim } from "../verbs/verbs.ts";
+import { explainOwnWork } from "../waiting/explain.ts";
 
 /** A try waits this long, which outlasts every retry and a commit floor's period. */
 export const TRY_MS = 70_000;
@@ -94,7 +95,8 @@ export class Forecast {
       return isReached || this.stops();
     };
     const hasTimer = (): boolean =>
-      open.explain(this.condition).owed.some(({ work }) => work.leftMs !== undefined);
+      open.explain(this.condition).owed.some(({ work }) => work.leftMs !== undefined) ||
+      explainOwnWork(world).some(({ wait }) => wait.reason === "sync-pause");
     // A round follows the last one in which a timer was named, since the work only begins then.
     for (let goesOn = true; goesOn && !isOver() && world.nowMs - startMs < waitMsMax;) {
       goesOn = hasTimer();

@@ -24,7 +24,7 @@ export const whyNotVerb: VerbInfo = {
   usages: ["JOB [NAME]", "COND"],
   example: "why not broken",
   summary:
-    "say which guard keeps a job from being done, or a condition of `run until=` false, and when time alone makes it true, or else which lines do; the jobs are repaired, converted, collected, resynced, synced and signed, and the world stays as it is",
+    "say which guard keeps a job from being done, or a condition of `run until=` false, and when time alone makes it true, or else which lines do; the jobs are repaired, converted, balanced, collected, resynced, synced, trimmed and signed, and the world stays as it is",
   isReading: true,
 };
 
@@ -32,6 +32,8 @@ export const whyNotVerb: VerbInfo = {
 const JOBS = wordTable({
   "repair, rebuilt": ["REPAIRED"],
   "conversion, coded": ["CONVERTED"],
+  "rebalancing, rebalanced, moved": ["BALANCED"],
+  "trim, trimming": ["TRIMMED"],
   "collection, gc, garbage, deleted, freed": ["COLLECTED"],
   "resync, resynced, clean": ["WHOLE"],
   "sync, joined": ["SYNCED"],

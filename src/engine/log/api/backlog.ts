@@ -25,8 +25,21 @@ export function logBacklog(status: LogStatus | null): OwedWork[] {
     const subject = `the checkpoint of size ${merge.signedSize}`;
     owed.push({ job: "publication", subject, reason: merge.withheld, isBlocked: true });
   }
-  return owed;
+  return [...owed, ...(merge === undefined ? [] : owedPublications(merge))];
 }
+
+/** The targets of `[merge] publish` that lack signed entries. */
+export const owedPublications = ({
+  publish = [],
+  signedSize,
+}: Partial<Pick<MergeStatus, "publish">> & Pick<MergeStatus, "signedSize">): OwedWork[] =>
+  publish
+    .filter(({ size }) => (size ?? 0) < (signedSize ?? 0))
+    .map(({ target, size, error }) => ({
+      job: "publication",
+      subject: `the sizes ${(size ?? 0) + 1} to ${signedSize} to ${target}`,
+      reason: error === null ? "the publisher has yet to send them" : error.message,
+    }));
 
 function signingObstacle({ isHeld }: LogStatus, merge: MergeStatus): Obstacle {
   const { latch, size, signedSize, k, standings } = merge;

@@ -88,6 +88,8 @@ type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
   readonly missing: Health["missing"];
   readonly isMaster: boolean;
   readonly down: readonly string[];
+  readonly away: readonly string[];
+  readonly isRefilling: boolean;
 } & Record<"transfers" | "heldChunks" | "lostChunks" | "suspects" | "copyCount", number>;
 
 /** The empty row counts of a node that is not ready. */
@@ -239,6 +241,8 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     suspects: store.suspects.size,
     copyCount: placement.copyCount,
     down: deps.members().filter((node) => placement.isDown(node)),
+    away: deps.members().filter((node) => placement.isAway(node)),
+    isRefilling: ready && table.check.isRefilling,
   };
 }
 

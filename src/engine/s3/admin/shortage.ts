@@ -2,6 +2,7 @@
  * What `s3 status` says about chunks that lack copies or shards, on real nodes and in the REPL. It takes the
  * statuses of all nodes, since only the node that should have a file knows that the file is damaged or lost.
  */
+import { nodesAre } from "../../base/backlog.ts";
 import { pluralized } from "../../base/text.ts";
 import {
   type ChunkSpreads,
@@ -17,7 +18,8 @@ type Counted = "version" | "underReplicated" | "lostChunks" | "suspects" | "copy
 export type ChunkStatus = Readonly<Partial<Record<Counted, number | undefined>>> & {
   readonly id: string;
   readonly isMaster: boolean;
-  readonly down: readonly string[];
+  readonly away?: readonly string[] | undefined;
+  readonly isRefilling?: boolean | undefined;
   readonly spreads?: ChunkSpreads | undefined;
 };
 
@@ -39,9 +41,9 @@ export function chunkShortageOf(
   const {
     spreads,
     copyCount = 0,
-    down = [],
+    away = [],
   } = newest.find((each) => each.isMaster) ?? newest[0] ?? {};
-  const isPresent = (node: string): boolean => !silent.includes(node) && !down.includes(node);
+  const isPresent = (node: string): boolean => !silent.includes(node) && !away.includes(node);
   const lacking = (spreads?.counted ?? []).filter((each) =>
     lacksFilesOn(each, isPresent, copyCount),
   );
@@ -52,6 +54,8 @@ export function chunkShortageOf(
     .map(({ id }) => id);
   const lost = `at least ${pluralized(lostCount, "chunk is", "chunks are")} lost: \`cairn s3 scrub\` names the objects`;
   const unchecked = `readers have found damaged or missing files on ${suspected.join(", ")}, whose repair is still to come`;
+  const refilling = statuses.filter(({ isRefilling }) => isRefilling).map(({ id }) => id);
+  const uncounted = `${nodesAre(refilling, "still looking for lost files")}, so more chunks may lack one than are counted`;
   return {
     chunkCount: Math.max(
       chunkCountOf(lacking),
@@ -63,6 +67,7 @@ export function chunkShortageOf(
       ...(lostCount > 0 ? [lost] : []),
       ...absenceCauses(lacking, isPresent),
       ...(suspected.length > 0 ? [unchecked] : []),
+      ...(refilling.length > 0 ? [uncounted] : []),
     ],
   };
 }

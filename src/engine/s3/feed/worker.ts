@@ -3,13 +3,14 @@
  * cursors, ends abandoned subscribers, records which copies have stopped, and trims the feeds. Every
  * node wakes its waiting readers.
  */
+
 import { OWED_PER_JOB_MAX, type OwedWork } from "../../base/backlog.ts";
 import { EngineError } from "../../base/errors.ts";
 import { escapeLine, pluralized } from "../../base/text.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { commit, type S3Deps } from "../chunks/deps.ts";
 import { COPY_SILENCE_MS_MAX, REPORTING_READER } from "../metadata/feed/copies.ts";
-import { isStopped, stoppedFailure } from "../metadata/feed/failure.ts";
+import { isStopped, parseFailure, stoppedFailure } from "../metadata/feed/failure.ts";
 import { feedOf, subscribersIn } from "../metadata/feed/read.ts";
 import {
   feedKeys,
@@ -93,7 +94,8 @@ export class FeedWorker {
         const head = feedOf(rows, feed);
         if (type === "listener" || head === null || head.count <= cursor) return [];
         const subject = `${pluralized(head.count - cursor, "change")} of ${head.bucket} to the ${type} ${name}`;
-        return [{ job: "delivery", subject, reason: failure || "it has not confirmed them yet" }];
+        const reason = parseFailure(failure).reason || "it has not confirmed them yet";
+        return [{ job: "delivery", subject, reason }];
       }),
     );
     return owed.slice(0, OWED_PER_JOB_MAX);

@@ -77,8 +77,6 @@ const EARLY_GRACE_MS = 4_000;
 /** A restart forgets the holds of backups. Each renews its hold within this time, before which no round may date garbage. */
 const HOLDS_RENEWED_MS = 15_000;
 const EXPIRE_MS = 600_000;
-/** Postponed work is reported for this long, in which the frequent jobs have tried again. */
-const POSTPONED_MS = 10_000;
 
 type PeriodMs = number | (() => number);
 
@@ -103,7 +101,7 @@ export class S3Node {
   private leadsSinceMs = 0; // when this node started, or last saw that it was not the leader
   private startedMs = 0;
   private collectedMs = 0; // when the last periodic collection began
-  private postponed: { readonly why: string; readonly atMs: number } | null = null;
+  private readonly postponed = new Map<string, string>(); // why each worker's last round failed
   private balancing: Future<void> | null = null; // the latest run of the rebalancer
   readonly repairer: Repairer;
   readonly check: MissingCopyCheck;
@@ -146,7 +144,6 @@ export class S3Node {
 
   /** The background work that this node owes. During a store sync it knows of none. */
   backlog(): OwedWork[] {
-    const { deps, postponed } = this;
     const owed =
       unlessFailed(() => [
         ...this.check.owed(),
@@ -157,9 +154,14 @@ export class S3Node {
         ...this.owedCollections(),
         ...this.feed.owed(),
       ]) ?? [];
-    if (postponed === null || deps.monotonicMs() - postponed.atMs >= POSTPONED_MS) return owed;
-    const reason = `its last round was postponed: ${postponed.why}`;
-    return [{ job: "upkeep", subject: "S3", reason }, ...owed];
+    const postponed = [...Map.groupBy(this.postponed, ([, why]) => why)].map(
+      ([why, workers]): OwedWork => ({
+        job: "upkeep",
+        subject: `S3 (${workers.map(([name]) => name).join(", ")})`,
+        reason: `the last round was postponed: ${why}`,
+      }),
+    );
+    return [...postponed, ...owed];
   }
 
   owedCollections(ids?: readonly ChunkId[]): OwedWork[] {
@@ -322,25 +324,30 @@ export class S3Node {
 
   /** Runs background work periodically, once the cluster uses S3. After an EngineError it tries again next time. */
   every(name: string, periodMs: PeriodMs, work: () => Task<void>): Future<void> {
-    return this.repeat(name, periodMs, () => this.orPostpone(work));
+    return this.repeat(name, periodMs, () => this.orPostpone(name, work));
   }
 
-  private *orPostpone(work: () => Task<void>): Task {
+  private *orPostpone(name: string, work: () => Task<void>): Task {
     const { deps } = this;
+    let isOwed = false;
     try {
-      if (deps.read(isS3Used) && deps.members().includes(deps.self)) yield* work();
+      isOwed = deps.read(isS3Used) && deps.members().includes(deps.self);
+      if (isOwed) yield* work();
+      this.postponed.delete(name);
     } catch (error) {
       // No quorum, a store sync, a full disk: the next period tries again.
-      this.postpone(error);
+      const why = this.postpone(error);
+      if (isOwed) this.postponed.set(name, why);
     }
   }
 
-  private postpone(error: unknown): void {
+  /** Marks that work is put off, and returns the reason. Rethrows any error but an EngineError. */
+  private postpone(error: unknown): string {
     if (!(error instanceof EngineError)) throw error;
     const { deps } = this;
     const why = withoutSubject(deps.self, error.message);
-    this.postponed = { why, atMs: deps.monotonicMs() };
     deps.mark("table.work-postponed", `postpones its upkeep: ${why}`);
+    return why;
   }
 
   /** The leader closes its S3 port once it has led for a while, as long as some follower serves. */
@@ -418,7 +425,7 @@ export class S3Node {
   private *rearrange(): Task {
     if (this.balancing === null || this.balancing.isDone) {
       this.balancing?.result();
-      this.balancing = spawn(this.orPostpone(() => this.rebalancer.run()));
+      this.balancing = spawn(this.orPostpone("rebalance", () => this.rebalancer.run()));
     }
     yield* this.converter.run();
   }

@@ -341,6 +341,10 @@ export class SimFiles implements Files {
     if (bytes !== null) this.capacityBytes -= this.freeBytes() - bytes;
   }
 
+  get isLimited(): boolean {
+    return this.capacityBytes !== CAPACITY_BYTES;
+  }
+
   cutPower(keep: KeptOnCrash, rng: Prng): void {
     const kept =
       keep === "random" ? pickRandom(rng, ["none", "torn", "torn", "all"] as const) : keep;

@@ -5,7 +5,7 @@
 
 import type { RouteResult } from "../../../admin/admin.ts";
 import type { owedSchema, waitSchema } from "../../../admin/answers.ts";
-import { type OwedWork, obstacleText } from "../../../base/backlog.ts";
+import { isCutShort, type OwedWork, obstacleText } from "../../../base/backlog.ts";
 import { lenientText } from "../../../base/bytes.ts";
 import type { SentJson } from "../../../base/shape.ts";
 import { LISTED_WAITS_MAX, type ListedWait, waitText } from "../../../base/waits.ts";
@@ -53,7 +53,7 @@ async function gatherBacklog(parts: DaemonState): Promise<Gathered<OwedWork>> {
     ...s3.owedWork(),
   ];
   const { rows, isPartial } = await fromWorkers(services?.volumes.backlog() ?? []);
-  return { rows: [...own, ...rows], isPartial };
+  return { rows: [...own, ...rows], isPartial: isPartial || isCutShort(own) };
 }
 
 const owedRowOf = (work: OwedWork): SentJson<typeof owedSchema> => ({

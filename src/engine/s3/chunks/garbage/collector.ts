@@ -190,7 +190,7 @@ export class ChunkCollector {
     const leftMs = nextMs + periodMs;
     if (state === "pending" || state === "unfenced")
       return {
-        reason: `a command could still list it; once a commit floor has ruled that out, a grace period of ${grace} begins`,
+        reason: `a write or a repair that is under way could still use it; once its writer has ruled that out, a grace period of ${grace} begins`,
         leftMs,
       };
     if (versionOf(bootOf(id)) < this.heldBelow())
@@ -199,7 +199,8 @@ export class ChunkCollector {
         isBlocked: true,
       };
     const next = `the next collection, in ${roundedDuration(nextMs)}`;
-    if (sinceMs === null) return { reason: `a grace period of ${grace} begins at ${next}`, leftMs };
+    if (sinceMs === null)
+      return { reason: `a file that is still here at ${next}, is kept for ${grace} more`, leftMs };
     if (this.isDue(sinceMs, { graceMs })) return { reason: `it is due at ${next}`, leftMs };
     if (!this.isDue(sinceMs, { graceMs: 0 })) return { reason: "a running backup holds it" };
     const age = roundedDuration(this.deps.monotonicMs() - sinceMs);

@@ -25,7 +25,7 @@ import {
 } from "../../metadata/schema.ts";
 import { fileOf } from "../blocks.ts";
 import { batchesOf, CHUNK_BATCH_BYTES_MAX, decodeChunkRow, scanChunks } from "../chunk-rows.ts";
-import { changeDigest, readBarrier, type S3Deps, scanPages } from "../deps.ts";
+import { changeDigest, PAGE_ROWS, readBarrier, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
 import { fileToTakeOver } from "../shard-placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
@@ -77,15 +77,26 @@ export class Rebalancer {
   }
 
   owed(): OwedWork[] {
-    const { deps, placement } = this.parts;
+    const { placement } = this.parts;
     const { layout, pass } = this.saved.value;
     const isDue = pass !== null || layout !== this.layout();
     if (!isDue || placement.staying().length <= COPY_COUNT) return [];
-    if (deps.read((rows) => rows.first(prefixes.chunk)) === null) return [];
-    const { obstacle } = this;
-    if (obstacle === null && pass === null) return [];
-    const reason = obstacle ?? "it is taking them over, at the rate for background moves";
+    if (pass === null && !this.lacksOldChunk()) return [];
+    const work =
+      pass === null
+        ? "its next pass is to take them over"
+        : "it is taking them over, at the rate for background moves";
+    const reason = this.obstacle ?? work;
     return [{ job: "rebalancing", subject: "its share of the chunks", reason }];
+  }
+
+  /** Whether one of the oldest chunks, which stand for all, should move here. */
+  private lacksOldChunk(): boolean {
+    const { deps, placement } = this.parts;
+    const rules = placement.rules();
+    return deps
+      .read((rows) => rows.page(prefixes.chunk, prefixes.chunk, PAGE_ROWS))
+      .some((row) => fileToTakeOver(placement, rules, decodeChunkRow(row), deps.self) !== null);
   }
 
   *balanceSoon(): Task {
