@@ -63,7 +63,7 @@ function expectWays(story: readonly string[], condition: string): string[] | nul
 
 test.each(WORLDS)(
   "%s: the stated time or lines do each job that is owed",
-  (start, work, jobs) => {
+  async (start, work, jobs) => {
     let [timedCount, helpedCount] = [0, 0];
     const story = fc.array(fc.constantFrom(...FAULTS, ...work), { minLength: 2, maxLength: 6 });
     const property = fc.property(story, (lines) => {
@@ -73,7 +73,10 @@ test.each(WORLDS)(
         helpedCount += Number(text.includes("time alone does not help"));
       }
     });
-    fc.assert(property, { numRuns: start.includes("world node") ? 6 : 12, endOnFailure: true });
+    await fc.assert(property, {
+      numRuns: start.includes("world node") ? 6 : 12,
+      endOnFailure: true,
+    });
     expect(timedCount + helpedCount).toBeGreaterThan(2);
   },
   240_000,
@@ -86,6 +89,30 @@ test("garbage goes after the stated wait, or at once by the stated line", () => 
     ["gc"],
   ]);
 }, 240_000);
+
+const PAUSED =
+  "world sync nodes=3 profile=seed chunk-keys=8 keep=10 last=34 laggard=c(12); start c; sync pause c --after clear; run 2s show=none";
+
+test.each([
+  [`${PAUSED}; write 60; run 60s show=none`, "TRIMMED", "sync resume c"],
+  [PAUSED, "SYNCED(c)", "sync resume c"],
+  [
+    "world volume; crash c; write v count=64; run 3s; start c; mirror c full; run 20s",
+    "WHOLE",
+    "mirror c resume",
+  ],
+  [
+    "world node; put x1 2500; put x2 2500; put x3 2500; node add d; run 2s; crash b",
+    "BALANCED",
+    "start b",
+  ],
+])(
+  "after `%s`, %s needs `%s`",
+  (story, condition, line) => {
+    expect(waysIn(expectWays([story], condition)!).at(-1)?.[0]).toBe(line);
+  },
+  120_000,
+);
 
 test.each([
   ["why not repaird x", "did you mean repaired?"],

@@ -30,6 +30,8 @@ test.each<[string, [number, ...string[]]]>([
   ],
   [`${CODED}; damage x b lose; get x; run 5s`, [0]],
   [`${CODED}; damage x b lose; space b full; scrub b`, [1]],
+  // A node that has refused a write for lack of space still serves what it has.
+  [`${CODED}; space f full; put y 8000 at=a; rm y`, [0]],
   [`${CODED}; crash e f`, [1, "1 chunk has files on e, f, which do not answer"]],
   [`${CODED}; pause f`, [1, "1 chunk has files on f, which does not answer"]],
   [`${CODED}; partition f; run 40s`, [1, "1 chunk has files on f, which does not answer"]],
@@ -58,7 +60,14 @@ test("nothing is said to be converted before the leader has marked the chunks", 
 });
 
 test("the counts of 0.9.0, which reports no spreads, are taken as they are", () => {
-  const old: ChunkStatus = { id: "a", isMaster: true, down: ["c"], version: 3, underReplicated: 2 };
+  const old: ChunkStatus = { id: "a", isMaster: true, version: 3, underReplicated: 2 };
   expect(chunkShortageOf([old], ["c"])).toEqual({ chunkCount: 2, causes: [] });
   expect(chunkShortageOf([], ["a"])).toEqual({ chunkCount: 0, causes: [] });
+});
+
+test("a node that still looks for its lost files is named, since nobody has counted them", () => {
+  const status: ChunkStatus = { id: "a", isMaster: true, isRefilling: true };
+  expect(chunkShortageOf([status], []).causes).toEqual([
+    "a is still looking for lost files, so more chunks may lack one than are counted",
+  ]);
 });

@@ -489,7 +489,7 @@ export const s3Status = {
   isMaster: flag,
   transfers: uint,
   down: texts,
-  /** Those of `down` that do not answer, and are not merely full. 0.9.0 omits this. */
+  /** Those of `down` that have missed a ping, and have not merely refused a write. 0.9.0 omits this. */
   away: optional(texts),
   /** Whether this node looks for the files that its disks lack. 0.9.0 omits this. */
   isRefilling: optional(flag),

@@ -28,6 +28,7 @@ import {
   haveFollowersCaughtUp,
   paxosRoles,
   settledLeader,
+  storeBacklog,
 } from "./store-subjects.ts";
 import type { Subject } from "./subject.ts";
 
@@ -127,10 +128,12 @@ export function s3Subject(s3: S3Sim): Subject {
       "gc",
     ],
     isSettled: () => haveFollowersCaughtUp(paxos),
-    backlog: () =>
-      s3.cluster.ids.flatMap((node) =>
+    backlog: () => [
+      ...storeBacklog(paxos),
+      ...s3.cluster.ids.flatMap((node) =>
         (s3.cluster.nodeAt(node)?.table.backlog() ?? []).map((work) => ({ node, work })),
       ),
+    ],
     repairs: () =>
       s3.cluster.ids.flatMap((id) =>
         s3.cluster.nodeAt(id)?.table.store.isRoomy === false ? `space ${id} free` : [],

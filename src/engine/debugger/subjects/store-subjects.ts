@@ -70,7 +70,7 @@ function joinedFacts(paxos: PaxosCluster, progress: DesignProgress): Fact[] {
   return [clusterFact("joined", id, (hasCopy && progress.cast.get("provider")) || "")];
 }
 
-export const storeBacklog = (paxos: ScriptedPaxos): NodeWork[] =>
+export const storeBacklog = (paxos: PaxosCluster): NodeWork[] =>
   paxos.nodeIds.flatMap((node) => {
     const state = paxos.isUp(node) ? paxos.stateOf(node) : null;
     const owed = state ? paxosBacklog(state, paxos.monotonicMs(node)) : [];

@@ -8,7 +8,13 @@ import type { ScenarioVolume, ScriptedVolumes } from "../../sim/volume/scripted.
 import { volumeBacklog } from "../../volume/backlog.ts";
 import { VOLUME_DESIGN } from "../steps/designs.ts";
 import { type Fact, factsOf } from "./facts.ts";
-import { clusterFacts, haveFollowersCaughtUp, isInQuorum, paxosRoles } from "./store-subjects.ts";
+import {
+  clusterFacts,
+  haveFollowersCaughtUp,
+  isInQuorum,
+  paxosRoles,
+  storeBacklog,
+} from "./store-subjects.ts";
 import type { NodeWork, Subject } from "./subject.ts";
 
 const serviceOf = ({ map }: ScenarioVolume): string => `volume ${map.name}`;
@@ -81,7 +87,7 @@ export function volumeSubject(scenario: ScriptedVolumes): Subject {
       const write = `write ${name} fill=${Uint8Array.of(turn * 0x11).toHex()}`;
       return [write, `${write} start`, `${write} fua start`, `flush ${name}`, `read ${name}`];
     },
-    backlog: () => volumesBacklog(scenario),
+    backlog: () => [...storeBacklog(paxos), ...volumesBacklog(scenario)],
     repairs: () => [
       "release",
       ...cluster.nodeIds.filter(isFaulty).map((id) => `mirror ${id} resume`),

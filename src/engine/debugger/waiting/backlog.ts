@@ -19,8 +19,11 @@ export function backlogLines(world: AnyWorld, all: readonly NodeWork[]): string[
     };
   });
   const alike = Map.groupBy(rows, ({ name, text }) => `${name}\n${text}`);
+  // Several subjects of one world report the store's work.
+  const nodesIn = (group: typeof rows): string =>
+    [...new Set(group.map(({ at }) => at))].join(", ");
   const lines = [...alike.values()].map(
-    (group) => `${group[0]?.name} at ${group.map(({ at }) => at).join(", ")}: ${group[0]?.text}`,
+    (group) => `${group[0]?.name} at ${nodesIn(group)}: ${group[0]?.text}`,
   );
   const cut = [...Map.groupBy(all, ({ node }) => node)].flatMap(([node, own]) =>
     isCutShort(own.map(({ work }) => work)) ? node : [],

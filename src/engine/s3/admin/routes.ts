@@ -241,7 +241,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     suspects: store.suspects.size,
     copyCount: placement.copyCount,
     down: deps.members().filter((node) => placement.isDown(node)),
-    away: deps.members().filter((node) => placement.isAway(node)),
+    away: deps.members().filter((node) => placement.silent.has(node)),
     isRefilling: ready && table.check.isRefilling,
   };
 }
