@@ -71,3 +71,13 @@ test("a node that still looks for its lost files is named, since nobody has coun
     "a is still looking for lost files, so more chunks may lack one than are counted",
   ]);
 });
+
+test.each([
+  ["coding off; put x 8000; coding on"],
+  ["coding off; run 5s; coding on; put x 8000; coding off"],
+])("a chunk is converted although the setting is back before any review: `%s`", (story) => {
+  const session = new InMemory(`world erasure; ${story}`);
+  expect(session.scenario.open!.condition("CONVERTED")()).toBe(false);
+  session.say("run 1m until=CONVERTED show=none");
+  expect(session.scenario.open!.condition("CONVERTED")()).toBe(true);
+});

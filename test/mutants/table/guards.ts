@@ -3,6 +3,21 @@ import type { Mutant } from "../mutant.ts";
 
 export const guardMutants: readonly Mutant[] = [
   {
+    name: "erasure.setting-back-before-review",
+    test: ["s3/status", "back before any review"],
+    edits: [["isStandardCoded !== coding.isStandardCoded", "false"]],
+  },
+  {
+    name: "s3.reader-sees-stuck-key",
+    test: ["s3/feed/read-token", "only the admin token"],
+    edits: [["node/daemon/admin/port", "«isReader» ? withoutObjectKeys", "false"]],
+  },
+  {
+    name: "s3.overview-has-stuck-key",
+    test: ["s3/feed/read-token", "only the admin token"],
+    edits: [["forReaders(httpReportSource(callee, get))", "httpReportSource(callee, get)"]],
+  },
+  {
     name: "s3.conditional-delete-of-nothing",
     test: ["s3/rights", "only the first succeeds"],
     edits: [["isMissing && item.ifMatch !== null", "false"]],

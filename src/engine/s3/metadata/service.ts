@@ -182,6 +182,8 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
       if (coding === null) throw new LeaderRefusal("PreconditionFailed");
       const { isStandardCoded } = command;
       rows.put(rowKeys.coding(), codingRow.encode({ ...coding, isStandardCoded }));
+      // If the setting is changed back before a review, the last one would pass for current.
+      if (isStandardCoded !== coding.isStandardCoded) rows.delete(rowKeys.chunkReview());
       return {};
     }
     case "allow-reduced":
