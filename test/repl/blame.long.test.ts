@@ -71,15 +71,20 @@ const blamedIn = (answer: readonly string[]): string[] =>
 const namesAlone = (answer: readonly string[], fault: string): boolean =>
   blamedIn(answer).some((line) => line.includes(`\`${fault}\``) && line.endsWith("without it:"));
 
-/** What the client of a request was told, without the time that it took. */
+/** What the client of a request was told, without the time that it took, or the version at which it read. */
 function outcomeOf(request: string, answer: readonly string[]): string | undefined {
   const own = answer.filter((line) => !line.startsWith("note: "));
   const told = request.endsWith(" start") ? undefined : own.at(-1);
-  return told?.replace(/, after \d+ ms/, "").replace(/^.* \[[\w.-]+\]$/, "");
+  return told?.replace(/, after \d+ ms|read at \d+/g, "").replace(/^.* \[[\w.-]+\]$/, "");
 }
 
 const answersIn = (lines: readonly string[]): string[] =>
-  lines.flatMap((line) => /^client( 1)?: (.*?)(, after \d+ ms)?( +\[.*\])?$/.exec(line)?.[2] ?? []);
+  lines.flatMap(
+    (line) =>
+      /^client( 1)?: (.*?)(, after \d+ ms)?( +\[.*\])?$/
+        .exec(line)?.[2]
+        ?.replace(/read at \d+/, "") ?? [],
+  );
 
 /** Plays one story with and without one of its faults, and returns how many things the fault changed. */
 function checkStory(kind: (typeof KINDS)[number], rng: Prng): number {
@@ -228,3 +233,9 @@ test("whatif leaves out what an earlier command has left to do, unless its verbs
   expect(places[0]).toBe("a→b paxos.begin");
   expect(places.filter((name) => !name.includes("paxos."))).toEqual([]);
 }, 60_000);
+
+test("a crash is not blamed for a key whose lease has expired, though it moves the version", () => {
+  const session = new InMemory("world sync; kv put k v ttl=5s; crash a; run 20s; kv get k at=b");
+  expect(session.say("why").join("\n")).not.toContain("because of");
+  expect(session.say("why b key k").join("\n")).toContain("its turn to end expired leases");
+});

@@ -110,3 +110,9 @@ test.each([
 ])("`%s` says: %s", async (line, words) => {
   expect((await opened("paxos-three", "status")).say(line).join("\n")).toContain(words);
 });
+
+test("a wait for an election is named, and an ordinary request has no such line", () => {
+  const lastLine = (story: string) => new InMemory(`world table; ${story}`).say("cost").at(-1);
+  expect(lastLine("crash a; put x 2500 via=b")).toMatch(/^it waited 1\d{3}ms for other work/);
+  expect(lastLine("put x 2500 via=b")).not.toContain("it waited");
+});

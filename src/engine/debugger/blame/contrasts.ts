@@ -11,8 +11,8 @@ import type { RequestOutcome, Rerun } from "./rerun.ts";
 
 /** A request is late if it takes this much longer, and also half as long again. */
 const LATE_MS_MIN = 10;
-/** Matches durations, ages and the numbers of listed events, which nearly any fault shifts. */
-const TIMING = /^\d+ +\d+ms|, after \d+ ms| \(\d+ s old\)|\b[\d.]+ ?m?s\b/g;
+/** Matches durations, ages, the numbers of listed events and the version of a read, which nearly any fault shifts. */
+const TIMING = /read at \d+|^\d+ +\d+ms|, after \d+ ms| \(\d+ s old\)|\b[\d.]+ ?m?s\b/g;
 
 /** The lines of `other` that `actual` lacks, or else what `other` lacks. */
 function lineDifferences(actual: readonly string[], other: readonly string[]): string[] {

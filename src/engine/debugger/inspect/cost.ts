@@ -21,6 +21,8 @@ const FOLLOW_UP_MS_MAX = 200;
 /** Matches the long timers that a resync goes on after: a returning mirror's wait for old leases, and the rate limit. */
 const RESYNC_TIMER = /^volume\.(lease|resync)\./;
 const PATH_LINES_MAX = 24;
+/** A shorter wait for the work of others is an ordinary turn in a queue. */
+const GAP_MS_MAX = 100;
 
 const SHARERS_SHOWN_MAX = 3;
 
@@ -91,9 +93,23 @@ export const costVerb: Verb<SessionSim> = {
       ...pathLines(causes, path, command, expenses).map((line) =>
         cutText(`  ${line}`, session.columns),
       ),
+      ...gapLines(causes, path, command),
     ];
   },
 };
+
+/** Names the longest time in which a path has waited for work that its command did not cause. */
+function gapLines(causes: CausalLog, path: readonly TracedEvent[], command: TracedEvent): string[] {
+  const gaps = path.flatMap((event, at) => {
+    const before = path[at - 1] ?? command;
+    const ms = (causes.at(event.cause)?.atMs ?? before.atMs) - before.atMs;
+    return ms > GAP_MS_MAX ? { ms, number: event.number } : [];
+  });
+  const [longest] = gaps.sort((a, b) => b.ms - a.ms);
+  if (longest === undefined) return [];
+  const { ms, number } = longest;
+  return [`it waited ${ms}ms for other work, such as an election, which \`why ${number}\` shows`];
+}
 
 /** The events of a path that take time or cost something, with the time since the command. */
 function pathLines(

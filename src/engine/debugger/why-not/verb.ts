@@ -2,6 +2,7 @@
  * The verb `why not` of a session: which guard keeps a condition false, and what would make it true
  * (docs/reference/repl.md).
  */
+import { nodesAre } from "../../base/backlog.ts";
 import { EngineError } from "../../base/errors.ts";
 import { roundedDuration } from "../../base/text.ts";
 import { formatDuration } from "../../base/units.ts";
@@ -57,8 +58,10 @@ export function answerWhyNot(
   const condition = conditionIn(new VerbArgs("why not", call), open);
   if (open.condition(condition)()) return { answer: [`${condition} holds already`], failure: null };
   const { facts, owed, remedies, isJob } = open.explain(condition);
+  const full = world.nodeIds().filter((id) => world.diskFaults(id).full);
   const guards = [
     ...facts,
+    ...(full.length === 0 ? [] : [nodesAre(full, "out of disk space")]),
     ...backlogLines(world, owed),
     ...explainOwnWork(world).map(explanationLine),
     ...(isJob ? [] : waitingLines(world, null)),

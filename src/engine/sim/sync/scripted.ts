@@ -5,7 +5,7 @@
  */
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
-import type { NodeId } from "../../base/ids.ts";
+import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { type KvResult, kvRequestOf, kvResultCodec } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
 import { isLeaderReady } from "../../paxos/core/reads.ts";
@@ -18,6 +18,7 @@ import { type PaxosCall, PaxosCluster, type PaxosWorldOptions } from "../paxos/w
 import type { LineKind } from "../world/causes.ts";
 import { reportError } from "../world/error-line.ts";
 import { withFoldedTrace } from "../world/fold.ts";
+import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import type { SyncCheckers } from "./checkers.ts";
 import { syncCheckersFor } from "./watch.ts";
@@ -68,9 +69,10 @@ export class ScriptedPaxos extends PaxosCluster {
   protected maintain(): null {
     if (!this.hasRevisions || this.world.nowMs < this.maintainAtMs) return null;
     this.maintainAtMs = this.world.nowMs + MAINTAIN_MS;
+    const expire = kvRequestOf({ kind: "expire" });
     for (const id of this.nodeIds)
       if (this.isSettledAt(id) && (this.revisionsOf(id)?.state.leaseCount ?? 0) > 0)
-        this.request(id, kvRequestOf({ kind: "expire" }));
+        this.world.request(id, expire, DAEMON, CLIENT, undefined, "its turn to end expired leases");
     return null;
   }
 

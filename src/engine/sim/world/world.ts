@@ -220,6 +220,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     service = DAEMON,
     from: NodeId = CLIENT,
     timeoutMs?: number,
+    text = `a client's ${kindOf(body)}`,
   ): ClientCall<Reply> {
     const process = this.running(id, service);
     const call: ClientCall<Reply> = {
@@ -232,7 +233,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
       this.inject(
         process,
         registerRequest(process, { kind: "client", call }, from, body, timeoutMs),
-        `a client's ${kindOf(body)}`,
+        text,
       );
     return call;
   }
