@@ -437,7 +437,7 @@ test("a mirror that is stale or cannot be read does not count towards the write 
 });
 
 const FEW_COPIES =
-  "S3 has chunks with too few copies: if that lasts, make room on the nodes that are full, then run `cairn s3 scrub`";
+  "S3 has chunks with too few copies: `cairn debug waiting` says what the repairs wait for; if nodes are full, make room, then run `cairn s3 scrub`";
 
 test("a node whose chunk store is stalled can be drained although it lacks copies", async () => {
   const s3 = { underReplicated: 1 };
