@@ -17,9 +17,12 @@ import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.
 import { putObject } from "../../src/engine/s3/api/objects/copy.ts";
 import { postObject } from "../../src/engine/s3/api/objects/post.ts";
 import { getUsage } from "../../src/engine/s3/api/own-operations.ts";
+import { sharedKeyIdOf } from "../../src/engine/s3/metadata/bucket-shares.ts";
+import { withoutObjectKeys } from "../../src/engine/s3/metadata/feed/failure.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
 import { findVersion } from "../../src/engine/s3/metadata/objects.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { keyRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { Keyring, parseGrant } from "../../src/engine/s3/policy/keys.ts";
 import { parseTarget, type S3Request } from "../../src/engine/s3/protocol/request.ts";
 import { inBucket, Master, PLAIN } from "./master.ts";
@@ -392,6 +395,28 @@ test("a write that was admitted to a deleted bucket does not reach a new one of 
   const { stamp } = master.run({ ...newBucket, bucket: "docs" });
   expect(master.put("k").error).toBe("NoSuchBucket");
   expect(master.put("k", { bucketId: stamp }).error).toBe("");
+});
+
+test("a shared key ends with its bucket, and an application's key does not", () => {
+  const master = new Master();
+  const keys = [sharedKeyIdOf(`CK${"0".repeat(18)}`), "CKSHOP"];
+  const sealed = new Uint8Array(8);
+  for (const accessKey of keys)
+    master.run({ kind: "create-key", accessKey, sealed, grants: ["docs:r"], name: null });
+  expect(master.run({ kind: "delete-bucket", ...inBucket }).error).toBe("");
+  const rows = keys.map((accessKey) => master.rows.get(rowKeys.accessKey(accessKey), keyRow));
+  expect(rows).toMatchObject([{ isRevoked: true }, { isRevoked: false, grants: ["docs:r"] }]);
+});
+
+test("a status for readers has no object's key, also where a copy's reason quotes one", () => {
+  const subscribers = [
+    { type: "webhook", failure: "it answers with status 400", key: "secret" },
+    { type: "subscription", failure: "secret is refused", key: "secret" },
+  ];
+  expect<unknown>(withoutObjectKeys({ subscribers }).subscribers).toEqual([
+    { type: "webhook", failure: "it answers with status 400", key: null },
+    { type: "subscription", failure: "its copy reports an error", key: null },
+  ]);
 });
 
 test("a key for a prefix does not get the totals of its bucket", async () => {

@@ -9,13 +9,13 @@ export const guardMutants: readonly Mutant[] = [
   },
   {
     name: "s3.reader-sees-stuck-key",
-    test: ["s3/feed/read-token", "only the admin token"],
-    edits: [["node/daemon/admin/port", "«isReader» ? withoutObjectKeys", "false"]],
+    test: ["s3/rights", "a status for readers"],
+    edits: [["s3/metadata/feed/failure", "key: «null»,", "lag.key"]],
   },
   {
-    name: "s3.overview-has-stuck-key",
-    test: ["s3/feed/read-token", "only the admin token"],
-    edits: [["forReaders(httpReportSource(callee, get))", "httpReportSource(callee, get)"]],
+    name: "s3.reader-sees-reason-of-copy",
+    test: ["s3/rights", "a status for readers"],
+    edits: [['«type === "webhook"» || failure === null', "true"]],
   },
   {
     name: "s3.conditional-delete-of-nothing",
@@ -24,7 +24,7 @@ export const guardMutants: readonly Mutant[] = [
   },
   {
     name: "s3.shared-key-outlives-bucket",
-    test: ["s3/access/bucket-shares", "ends with its bucket"],
+    test: ["s3/rights", "ends with its bucket"],
     edits: [["endSharesOf(rows, command.bucket);", ""]],
   },
   {
