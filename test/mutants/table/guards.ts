@@ -122,7 +122,9 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.old-cluster-gets-newest-format",
     test: ["s3/commands", "the floor's format"],
-    edits: [["s3/chunks/upgrade", "const assured = «deps.read(assuredS3Format)»", "S3_FORMAT"]],
+    edits: [
+      ["s3/chunks/upgrade", "const assured = «deps.read(assuredS3Format)»", "FLOOR_S3_FORMAT + 1"],
+    ],
   },
   {
     name: "finalize.without-readers",

@@ -3,5 +3,7 @@ import { test } from "bun:test";
 import { runDisasters } from "./disasters.ts";
 
 test("no acknowledged object vanishes through rebuilds, restores and failovers", async () => {
+  // This seed fails if an equal ETag alone counts as the same write.
+  await runDisasters(660);
   for (let seed = 1; seed <= 120; seed++) await runDisasters(seed);
 }, 600_000);
