@@ -41,7 +41,8 @@ const copyOf = (name: string): string => {
 };
 
 beforeAll(async () => {
-  await Promise.all([live, other].map((cluster) => cluster.open(["--nodes", "1"])));
+  // Two clusters that start at once could choose the same free port.
+  for (const cluster of [live, other]) await cluster.open(["--nodes", "1"]);
   const s3 = sdkAt(live, 0);
   await fillBucket(s3, "docs");
   await s3.createBucket({ Bucket: "mixed" });

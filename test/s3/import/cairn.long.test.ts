@@ -25,7 +25,8 @@ const publicPolicy = (Bucket: string) => {
 test("an import loses, locks and exposes nothing", async () => {
   await using there = await UpBench.open();
   await using here = await UpBench.open();
-  const [source, target] = await Promise.all([startStore(there), startStore(here)]);
+  // Two clusters that start at once could choose the same free port.
+  const [source, target] = [await startStore(there), await startStore(here)];
   const [old, own] = [source.sdk, target.sdk];
   /** Runs after each change in Cairn, where a kill could end the run. */
   let afterChange = async (): Promise<void> => {};
