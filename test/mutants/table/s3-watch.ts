@@ -89,7 +89,7 @@ export const watchMutants: readonly Mutant[] = [
     '«before.slice(0, before.indexOf("_") + 1)» + id',
     '""',
   ]),
-  siteBug("sent-object-stays", "a deletion reaches", ["«isSent === true» && reason", "false"]),
+  siteBug("sent-object-stays", "a deletion reaches", ["«isSent === true») return", "false"]),
   siteBug("ring-returns-stale", "in a ring", ['«outbox === "elsewhere"»', "false"]),
   siteBug("other-mark-ignored", "later write waits too", [
     'if («origin === "other"») return unlessAccepted;',

@@ -95,8 +95,8 @@ function onObstacle(facts: Facts, target: TargetObject): Verdict {
   if (reason === "first") return unlessAccepted;
   // It has lost against the source's later write, or it would still wait.
   if (isSent === false) return "displace";
-  // The source has had it and has moved on, though a comparison has taken the place of that change.
-  if (isSent === true && reason !== "change") return "displace";
+  // The source has had it and has moved on, so the two are not concurrent and no clock is asked.
+  if (isSent === true) return "displace";
   if (origin === "other") return unlessAccepted;
   const rivalMs = source?.writtenMs ?? last?.timeMs;
   return rivalMs !== undefined && writtenMs <= rivalMs ? "displace" : "stay";
