@@ -19,6 +19,7 @@ const GROUPS: ReadonlyMap<string, LoadGroup> = new Map<string, LoadGroup>([
   ["log", async () => (await import("./log/log.ts")).logCommands],
   ["merge", async () => (await import("./merge/merge.ts")).mergeCommands],
   ["node", async () => (await import("./node/node.ts")).nodeCommands],
+  ["requests", async () => [(await import("./requests/search.ts")).requestsCommand]],
   ["s3", async () => (await import("./s3/s3.ts")).s3Commands],
   ["server", async () => [(await import("./node/server.ts")).serverCommand]],
   ["status", async () => [(await import("./status/status.ts")).statusCommand]],

@@ -30,6 +30,7 @@ import { configShow } from "./node/config.ts";
 import { nodeCommands } from "./node/node.ts";
 import { serverCommand } from "./node/server.ts";
 import { upCommand } from "./node/up.ts";
+import { requestsCommand } from "./requests/search.ts";
 import { s3Commands } from "./s3/s3.ts";
 import { secretRotate } from "./s3/secret.ts";
 import { scrubCommand } from "./scrub.ts";
@@ -59,6 +60,7 @@ export const registry: readonly CommandSpec[] = [
   dfCommand,
   tour,
   doctor,
+  requestsCommand,
   scrubCommand(() => registry),
   ...nodeCommands,
   ...backupCommands,

@@ -3,13 +3,11 @@
  */
 
 import { expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
-import { join, resolve } from "node:path";
-import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
+import { resolve } from "node:path";
+import { MANUAL_ROOT } from "../../scripts/docs/pages.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
-import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
-import { eventually } from "../cluster/eventually.ts";
 import { UpBench } from "../node/up-bench.ts";
+import { startNginx } from "./nginx.ts";
 
 test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
   "streams, large values and S3 pass through nginx (needs nginx and curl)",
@@ -17,32 +15,8 @@ test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
     await using bench = await UpBench.open();
     const { ready } = await bench.up("--nodes", "1", "--no-merge");
     const node = ready.nodes[0]!;
-    const [admin, s3] = (await findFreePorts(2)).map((port) => `127.0.0.1:${port}`);
-    // The manual of 0.8.0 has the configuration on the second page.
-    const [servers] = ["docs/reference/installing.md", "docs/deployment.md"].flatMap((page) =>
-      fencedBlocks(readFileSync(join(MANUAL_ROOT, page), "utf8"), "nginx"),
-    );
-    const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-    writeFileSync(
-      join(bench.folder, "nginx.conf"),
-      `daemon off; master_process off; pid pid; events {}
-      http { access_log off; ${temporary.map((name) => `${name}_temp_path ${name};`).join(" ")}
-      ${servers!
-        .replace("listen 8102", `listen ${admin}`)
-        .replace("listen 8105", `listen ${s3}`)
-        .replace("http://127.0.0.1:7102", node.admin)
-        .replace("http://127.0.0.1:7105", node.s3)} }`,
-    );
-    await using _nginx = Bun.spawn(["nginx", "-p", bench.folder, "-c", "nginx.conf"]);
-    const proxy = `http://${admin}`;
-    await eventually(
-      () =>
-        fetch(`${proxy}/health`).then(
-          ({ ok }) => ok,
-          () => false,
-        ),
-      Boolean,
-    );
+    await using nginx = await startNginx(bench.folder, node);
+    const [proxy, s3] = [`http://${nginx.admin}`, nginx.s3];
 
     // A stream never ends, so a line that nginx holds back does not come at all.
     const firstPiece = async (path: string): Promise<string> => {

@@ -58,7 +58,10 @@ promtoolTest(
       "cairn_s3_subscriber_lag_seconds",
       "cairn_s3_subscriber_missed",
     ]);
-    expect(absentOf(DASHBOARD)).toEqual(["cairn_backup_age_seconds"]);
+    // It has no buckets either. `requests/record/cluster.ci.test.ts` runs the dashboard's queries with some.
+    expect(absentOf(DASHBOARD).filter((name) => !name.startsWith("cairn_s3_bucket_"))).toEqual([
+      "cairn_backup_age_seconds",
+    ]);
     const { folder } = cluster.bench;
     const { panels }: { panels: { targets: { expr: string }[] }[] } =
       await Bun.file(DASHBOARD).json();

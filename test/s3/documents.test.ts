@@ -2,9 +2,10 @@
 import { expect, test } from "bun:test";
 import { BlockList } from "node:net";
 import * as fc from "fast-check";
+import { addressRange } from "../../src/engine/base/address-range.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { element, leaf, parseXml } from "../../src/engine/s3/api/body/xml.ts";
-import { addressRange, wildcard } from "../../src/engine/s3/policy/patterns.ts";
+import { wildcard } from "../../src/engine/s3/policy/patterns.ts";
 import {
   isPublicPolicy,
   parsePolicy,

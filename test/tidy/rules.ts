@@ -24,7 +24,7 @@ const LAYERS: Layers = [
   ["base"],
   ["store", "wire"],
   ["paxos", "sync", "host", "http"],
-  ["log"],
+  ["log", "requests"],
   ["kv", "volume", "s3"],
   ["assembly", "admin"],
   ["health"],

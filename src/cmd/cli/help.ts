@@ -45,6 +45,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   "Operate and repair": {
     node: "Manage nodes",
     doctor: "Check the nodes and their machines, and say what to fix",
+    requests: "Find out who changed something, or why it was refused",
     rehearse: "Try a repair in a simulation of the cluster first",
     scrub: "Read every stored copy, and repair what is damaged",
     backup: "Back up and restore the whole cluster",

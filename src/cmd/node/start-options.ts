@@ -44,6 +44,12 @@ export const localUsersOption = text(
   "users of this machine who need no credentials, besides root and the node's own; * is all",
 );
 
+const proxiesOption = text(
+  "proxies",
+  "ADDRESS,…",
+  "the addresses or ranges of proxies that name their clients in X-Forwarded-For",
+);
+
 export const startOptions = [
   { ...text("dir", "DIR", "the node's directory"), default: "." },
   {
@@ -82,6 +88,8 @@ export const startOptions = [
   text("read-token-file", "FILE", "the token for status and metrics"),
   text("log-token-file", "FILE", "the token for adding log entries"),
   localUsersOption,
+  proxiesOption,
+  text("record-reads", "on|off", "whether the record of requests has the reads of S3 too"),
   { ...logOriginOption, hasVariable: true },
   { ...logKindOption, hasVariable: true },
   ...autoTlsOptions,
@@ -207,6 +215,11 @@ function tlsModeValues({ tls: mode, "tls-cert": cert }: Options): TomlTable {
   return mode === "" || cert ? removalOf(AUTO_TLS_KEYS) : {};
 }
 
+function recordsReads(word: string): boolean {
+  if (word === "on" || word === "off") return word === "on";
+  throw new EngineError("BAD_OPTION", `--record-reads is "${word}", expected on or off`);
+}
+
 function changesOf(typed: Options, judgement: Judgement): Change[] {
   const options = { ...typed };
   for (const { option, fate } of judgement.verdicts) if (fate !== "kept") options[option] = "";
@@ -228,6 +241,8 @@ function changesOf(typed: Options, judgement: Judgement): Change[] {
     ["log", value("log-kind", (kind) => isRekorKind(kind) || undefined, "rekor")],
     ...tokenChangesOf(options, judgement),
     ["listen", value("local-users", names, "localUsers")],
+    ["listen", value("proxies", names, "proxies")],
+    ["requests", value("record-reads", recordsReads, "reads")],
     ["tls", tlsModeValues(options)],
     ["tls", value("tls-names", names, "names")],
     ["tls", value("tls-cert", resolve, "cert", "clientCert", "clientKey")],

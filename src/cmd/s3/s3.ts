@@ -3,6 +3,7 @@
  */
 
 import type { CommandSpec } from "../cli/spec.ts";
+import { s3Trace } from "../requests/trace.ts";
 import { s3Access } from "./access.ts";
 import { s3AllowReduced } from "./allow-reduced.ts";
 import { s3Audit } from "./audit/audit.ts";
@@ -52,6 +53,7 @@ export const s3Commands: readonly CommandSpec[] = [
   s3Rm,
   s3Presign,
   s3Access,
+  s3Trace,
   s3Unwatch,
   s3Skip,
   s3Proof,

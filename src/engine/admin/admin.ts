@@ -21,7 +21,9 @@ import { rejectUnsupported } from "../http/writes.ts";
 import { authenticateKv, isApplicationToken } from "../kv/etcd/access.ts";
 import type { RevisionStore } from "../kv/etcd/store.ts";
 import { ADMINISTRATOR, type KvCaller } from "../kv/tokens.ts";
+import type { RequestSink } from "../requests/line.ts";
 import type { nodeLocationSchema, nodeStatus } from "./answers.ts";
+import { withLine } from "./request-lines.ts";
 import {
   type AdminRouteName,
   type AdminRouteTable,
@@ -69,6 +71,8 @@ export type RoutesBelow<Path extends string> = Extract<
 export type AdminView = AdminAccess & {
   /** The ID of the node's cluster, in hex. */
   readonly cluster?: string;
+  /** Takes a line for each write. */
+  readonly requests?: RequestSink;
   health(): Health;
   readiness(): Promise<Health>;
   status(): SentJson<typeof nodeStatus>;
@@ -124,8 +128,11 @@ export function dispatchAdmin(
     const handle = (body: object): HttpAnswer | Promise<HttpAnswer> => {
       const handler = view.handlers[route] as (call: object) => object;
       const isReader = who === "reader";
-      const result = handler({ request, name, snapshot, query, body, caller, isReader, timeoutMs });
-      return spec.answer === undefined ? (result as HttpAnswer) : asJson(result);
+      const call = { request, name, snapshot, query, body, caller, isReader, timeoutMs };
+      const answer = (): HttpAnswer | Promise<HttpAnswer> =>
+        spec.answer === undefined ? (handler(call) as HttpAnswer) : asJson(handler(call));
+      if (isRead || view.requests === undefined) return answer();
+      return withLine(view.requests, route, call, answer);
     };
     return spec.body === undefined ? handle({}) : withBody(request, spec, handle);
   };

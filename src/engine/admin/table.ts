@@ -21,6 +21,9 @@ import {
   uncheckedObject,
 } from "../base/shape.ts";
 import type { Audience } from "../http/access.ts";
+import { requestLineSchema } from "../requests/line.ts";
+import { requestPageSchema } from "../requests/search.ts";
+import { traceNewsSchema } from "../requests/trace.ts";
 import {
   accessKey,
   clusterMap,
@@ -169,6 +172,15 @@ export const ROUTES = {
     answer: { findings: list({ check: text, node: orNull(text), problem: text, fix: text }) },
   },
   "GET /overview/metrics": REPORT,
+  "GET /requests": {
+    query: ["filter", "limit", "cursor"],
+    answer: requestPageSchema,
+    answerBytesMax: 64 * MIB,
+  },
+  "GET /requests/trace": {
+    query: ["filter"],
+    line: { lines: list(requestLineSchema), news: list(traceNewsSchema) },
+  },
   "POST /capture": { body: { key: text, part: oneOf("store", "data") } },
   "POST /drain": { body: {}, answer: {} },
   "POST /disks/use": { body: { dir: text }, answer: dataDisk },

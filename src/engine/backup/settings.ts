@@ -14,9 +14,12 @@ import type { Manifest } from "./repository/manifest.ts";
 
 /** The settings for the nodes' identities and addresses. A restored cluster has its own. */
 const IDENTITY = /^(cluster\.|node\.name$|listen\.(peer|admin|log|nbd|s3|etcd)$)/;
-/** These settings would let a test restore reach the old cluster's files, clients or witnesses. */
+/**
+ * These settings would let a test restore reach the old cluster's files, clients, webhook or witnesses. The proxies
+ * come back, since a policy could otherwise take a proxy's address for that of every client.
+ */
 const LEFT_OUT =
-  /^(tls\.clientCaEndsConnections$|data\.|publish\.|node\.|listen\.(?!(admin|read|log|join)Token$)|merge\.(publish|witnessPolicy)$)/;
+  /^(tls\.clientCaEndsConnections$|data\.|publish\.|node\.|listen\.(?!((admin|read|log|join)Token|proxies)$)|requests\.webhook|merge\.(publish|witnessPolicy)$)/;
 
 /** The file in each restored node's directory that has the clients' authority. */
 export const CLIENT_CA_FILE = "clients-ca.crt";

@@ -25,6 +25,7 @@ import { readSeedFile } from "./identity-file.ts";
 import { defaultChunkLanes, defaultLanes, LANES_MAX } from "./lanes-config.ts";
 import { DEFAULT_LAYOUT, PROCESS_LAYOUTS, type ProcessLayout } from "./process-layout.ts";
 import { type PublishConfig, readPublishConfig } from "./publish-config.ts";
+import { proxySchema, type RequestsConfig, readRequestsConfig } from "./requests-config.ts";
 import { readRunning } from "./running.ts";
 import { readS3Config, type S3Config } from "./s3-config.ts";
 import { type NodeTokens, readTls, readTokens, type TlsFiles } from "./security-config.ts";
@@ -100,6 +101,8 @@ export type NodeConfig = NodeTokens & {
   readonly nbdAllowPlain: boolean;
   /** The further users of this machine who need no credentials, by name or ID. */
   readonly localUsers: readonly string[];
+  /** The addresses and ranges whose `X-Forwarded-For` is believed. */
+  readonly proxies: readonly string[];
   /** The URL advertised to etcd clients, if it differs from the listen address. */
   readonly etcdUrl: string | null;
   readonly tls: TlsFiles | null;
@@ -124,6 +127,7 @@ export type NodeConfig = NodeTokens & {
   readonly data: DataConfig;
   readonly publish: PublishConfig;
   readonly webhooks: readonly WebhookConfig[];
+  readonly requests: RequestsConfig;
   /**
    * What this node requests when it must copy another node's store: everything, or only the
    * differences (docs/design/store-sync.md).
@@ -267,6 +271,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const data = readDataConfig(file.root.table("data"), dir);
   const publish = readPublishConfig(dir, mergeSection, file.root.table("publish"));
   const webhooks = readWebhooks(file.root.tables("webhook"));
+  const requests = readRequestsConfig(file.root.table("requests"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
   const keysOf = (pick: (member: MemberConfig) => Uint8Array): Record<string, Uint8Array> =>
@@ -311,6 +316,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     data,
     publish,
     webhooks,
+    requests,
     syncMode,
     historyBytes,
     etcdLimits,
@@ -359,7 +365,10 @@ function readListen(
   tls: TlsFiles | null,
   dir: string,
 ): NodeTokens &
-  Pick<NodeConfig, "tokenFiles" | "listen" | "nbdAllowPlain" | "localUsers" | "etcdUrl"> {
+  Pick<
+    NodeConfig,
+    "tokenFiles" | "listen" | "nbdAllowPlain" | "localUsers" | "proxies" | "etcdUrl"
+  > {
   const listen = {
     peer: section.take("peer", endpointSchema),
     admin: section.take("admin", endpointSchema),
@@ -388,6 +397,7 @@ function readListen(
   const etcdUrl = section.maybe("etcdUrl", clientUrlSchema);
   if (etcdUrl !== null && listen.etcd === null) section.refuse("etcdUrl", "needs listen.etcd");
   const localUsers = section.maybe("localUsers", listSchema(localUserSchema)) ?? [];
+  const proxies = section.maybe("proxies", listSchema(proxySchema)) ?? [];
   const tokens = readTokens(section, dir);
   for (const port of ["admin", "etcd"] as const) {
     const at = listen[port];
@@ -398,7 +408,7 @@ function readListen(
       );
   }
   section.end();
-  return { listen, nbdAllowPlain, localUsers, etcdUrl, ...tokens };
+  return { listen, nbdAllowPlain, localUsers, proxies, etcdUrl, ...tokens };
 }
 
 function readMember(section: TomlSection): MemberConfig {

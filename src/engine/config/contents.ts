@@ -15,6 +15,8 @@ import { POLICY_FILE } from "./witness-config.ts";
 
 /** An empty marker file, which records that the directory has run as a single-node cluster. */
 export const SINGLE_NODE_MARKER = "single";
+/** The folder of the record of requests. No bucket can have this name, which `cairn server` relies on. */
+export const RECORD_FOLDER = "request_log";
 export const KEY_FILES = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
 /** The files that a running node keeps writing. Their newest modification time shows when it stopped. */
 export const DATABASE_FILES = ["store/data.mdb", "log/data.mdb", "accepts.0", "accepts.1"];
@@ -77,6 +79,7 @@ export function nodeDirContents({
       "log.rebuild",
       "replacing",
       "recheck",
+      RECORD_FOLDER,
       AUTO_TLS_FOLDER,
     ],
   };

@@ -1,6 +1,6 @@
 /**
  * The webhooks that buckets may send events to: `[[webhook]]` in `config.toml`, and MinIO's
- * variables `MINIO_NOTIFY_WEBHOOK_*` (docs/reference/events.md).
+ * variables `MINIO_NOTIFY_WEBHOOK_*` (docs/reference/events.md). MinIO names those for requests alike.
  */
 import { EngineError } from "../base/errors.ts";
 import { WEBHOOKS_MAX } from "../s3/metadata/feed/schema.ts";
@@ -12,12 +12,12 @@ export type WebhookConfig = {
   readonly authToken: string | null;
 };
 
-const VARIABLE = "MINIO_NOTIFY_WEBHOOK_";
 /** The variables that have an effect. The feed takes the place of MinIO's queue. */
-export const WEBHOOK_VARIABLES = /^MINIO_NOTIFY_WEBHOOK_(ENABLE|ENDPOINT|AUTH_TOKEN)(_|$)/;
+export const WEBHOOK_VARIABLES =
+  /^MINIO_((NOTIFY|AUDIT)_WEBHOOK_(ENABLE|ENDPOINT|AUTH_TOKEN)|AUDIT_WEBHOOK_BATCH_SIZE)(_|$)/;
 
 const nameSchema = textSchema("1 to 64 letters, digits, _, . or -", /^[\w.-]{1,64}$/);
-const endpointSchema: TomlSchema<string> = {
+export const endpointSchema: TomlSchema<string> = {
   what: "an http:// or https:// URL without credentials",
   parse: (value) =>
     typeof value === "string" &&
@@ -27,7 +27,7 @@ const endpointSchema: TomlSchema<string> = {
       : null,
   isSecret: true,
 };
-const tokenSchema = {
+export const tokenSchema = {
   ...textSchema("a token, or a scheme and a token", /^([!-~]{1,64} )?[!-~]{1,4096}$/),
   isSecret: true,
 };
@@ -49,22 +49,25 @@ export function readWebhooks(sections: readonly TomlSection[]): WebhookConfig[] 
 /** The webhooks that MinIO's variables enable. One without a suffix has the name `_`. Throws BAD_OPTION. */
 export function webhooksFromVariables(
   env: Readonly<Record<string, string | undefined>>,
-): WebhookConfig[] {
+  purpose: "NOTIFY" | "AUDIT" = "NOTIFY",
+): (WebhookConfig & { readonly batchCount: number })[] {
+  const start = `MINIO_${purpose}_WEBHOOK_`;
   const checked = (variable: string, schema: TomlSchema<string>, value = env[variable]): string => {
     const parsed = schema.parse(value);
     if (parsed !== null) return parsed;
     throw new EngineError("BAD_OPTION", `${variable} is not valid: expected ${schema.what}`);
   };
   const webhooks = Object.keys(env).flatMap((variable) => {
-    const [, suffix] = /^MINIO_NOTIFY_WEBHOOK_ENABLE(_.+|)$/.exec(variable) ?? [];
+    const [, suffix] = new RegExp(`^${start}ENABLE(_.+|)$`).exec(variable) ?? [];
     if (suffix === undefined || /^(|0|f|false|off|no|disabled)$/i.test(env[variable] ?? ""))
       return [];
     checked(variable, textSchema("on or off", /^(1|t|true|on|enabled)$/i));
-    const token = `${VARIABLE}AUTH_TOKEN${suffix}`;
+    const [token, batch] = [`${start}AUTH_TOKEN${suffix}`, `${start}BATCH_SIZE${suffix}`];
     return {
       name: checked(variable, nameSchema, suffix.slice(1) || "_"),
-      endpoint: checked(`${VARIABLE}ENDPOINT${suffix}`, endpointSchema),
+      endpoint: checked(`${start}ENDPOINT${suffix}`, endpointSchema),
       authToken: env[token] ? checked(token, tokenSchema) : null,
+      batchCount: env[batch] ? Number(checked(batch, textSchema("a count", /^[1-9]\d*$/))) : 1,
     };
   });
   if (webhooks.length <= WEBHOOKS_MAX) return webhooks;

@@ -27,6 +27,7 @@ import { Health } from "./views/health.tsx";
 import { Keys } from "./views/keys.tsx";
 import { ObjectView } from "./views/object.tsx";
 import { Policies } from "./views/policies.tsx";
+import { maySeeRequests, Requests } from "./views/requests.tsx";
 import { BucketSettingsView } from "./views/settings.tsx";
 import { SignIn } from "./views/sign-in.tsx";
 import { UploadPanel } from "./views/upload-panel.tsx";
@@ -40,6 +41,7 @@ const TABS: readonly Tab[] = [
   ["users", "Users", () => <Holders kind="user" />, () => may("admin:ListUsers")],
   ["groups", "Groups", () => <Holders kind="group" />, () => may("admin:ListGroups")],
   ["policies", "Policies", Policies, () => may("admin:ListUserPolicies")],
+  ["requests", "Requests", Requests, maySeeRequests],
   ["health", "Health", Health, () => session.value?.token !== null || may("admin:ServerInfo")],
   ["connect", "Connect", Connect],
 ];

@@ -33,6 +33,8 @@ export type HttpRequest = {
    * announced, it does so before reading.
    */
   body(bytesMax: number, tooLarge: ErrorCode): Promise<Uint8Array>;
+  /** The client's own IP address, also behind a named proxy. A request of the node itself has none. */
+  readonly address?: string | undefined;
   /** The client, if it is a user of this machine who must show credentials. */
   readonly stranger: Stranger | null;
   /** The common name of the client's verified certificate, if it has one. */

@@ -26,6 +26,7 @@ import {
 } from "./codec.ts";
 import { linkAnswers, linkRequests } from "./link-messages.ts";
 import { paxosAnswers, paxosRequests } from "./paxos-messages.ts";
+import { recordAnswers, recordRequests } from "./request-messages.ts";
 import { s3Answers, s3Requests } from "./s3-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
 import { volumeAnswers, volumeRequests } from "./volume-messages.ts";
@@ -104,6 +105,7 @@ export const requests = messages({
   ...syncRequests,
   ...volumeRequests,
   ...s3Requests,
+  ...recordRequests,
 });
 export type WireRequest = MessageOf<typeof requests>;
 export type RequestOf<Kind extends WireRequest["kind"]> = Extract<WireRequest, { kind: Kind }>;
@@ -204,6 +206,7 @@ export const answers = messages({
   ...syncAnswers,
   ...volumeAnswers,
   ...s3Answers,
+  ...recordAnswers,
 });
 export type Answer = MessageOf<typeof answers>;
 export type AnswerOf<Kind extends Answer["kind"]> = Extract<Answer, { kind: Kind }>;

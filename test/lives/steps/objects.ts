@@ -99,6 +99,35 @@ const copyOrMove = (verb: "cp" | "mv"): Step => ({
   },
 });
 
+/** A trace shows an acknowledged deletion, and the record names it or says what it lacks. */
+async function deleteAndFind(life: Life, dice: Dice): Promise<void> {
+  const place = dice.pick("object", objectsBelow(life.notes, "").keys());
+  needs(life.east.isWhole && (await life.has("requests")));
+  const { shell } = life;
+  await shell.run(
+    `: > tracing; timeout 60 cairn s3 trace ${place} --kind delete -n 1 --json > traced 2> tracing & tracer=$!`,
+  );
+  await shell.run("while kill -0 $tracer && ! grep -q . tracing; do sleep 0.1; done");
+  const isDone = await life.succeeds(`s3 delete ${place}`);
+  noteObject(life.notes, place, null, isDone);
+  const isFollowed = (await shell.ask("grep -v '^tracing ' tracing")).stdout === "";
+  const traced = await shell.run(
+    `${isDone && isFollowed ? "" : "kill $tracer; "}wait $tracer; cat traced`,
+  );
+  if (!isDone || !isFollowed) return;
+  if (traced.stdout === "")
+    return life.fail("reads back", "a trace misses a deletion", `no line for ${place}`);
+  const words = `requests ${place} --id ${JSON.parse(traced.stdout).id}`;
+  const { status, stdout, stderr } = await life.cairn(words);
+  if (status === 0 && !stdout.includes("DeleteObject") && !/ (lost|holds) \d+ line/.test(stderr))
+    life.fail(
+      "reads back",
+      "the record lacks a deletion",
+      `no line for ${place}`,
+      `cairn ${words}`,
+    );
+}
+
 export const objectSteps: readonly Step[] = [
   {
     name: "put an object",
@@ -142,5 +171,11 @@ export const objectSteps: readonly Step[] = [
       const place = dice.pick("object", objectsBelow(life.notes, "").keys());
       noteObject(life.notes, place, null, await life.succeeds(`s3 delete ${place}`));
     },
+  },
+  {
+    name: "delete an object, and find out who did",
+    commands: ["requests", "s3 trace"],
+    weight: 0.6,
+    run: deleteAndFind,
   },
 ];

@@ -33,6 +33,7 @@ import { navigateTo, parentPrefix, useLoad } from "../parts/state.ts";
 import { useAccess } from "./access.tsx";
 import { DeleteObjects, versioningOf } from "./delete.tsx";
 import { ObjectHistory, Versions } from "./history.tsx";
+import { ObjectRequests } from "./requests.tsx";
 
 const TEXT_BYTES_MAX = 64 * 1_024;
 const IMAGE_BYTES_MAX = 32 * 1_024 * 1_024;
@@ -107,6 +108,7 @@ export function ObjectView(props: {
       </Await>
       <Versions bucket={bucket} name={key} shown={version} />
       <ObjectHistory bucket={bucket} name={key} ask={head ? ask : null} />
+      <ObjectRequests bucket={bucket} name={key} />
     </>
   );
 }

@@ -16,6 +16,7 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "nbdAllowPlain",
     "nbdAllowAnyone",
     "localUsers",
+    "proxies",
     "adminToken",
     "readToken",
     "logToken",
@@ -43,6 +44,7 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "clientKey",
   ],
   log: ["rekor"],
+  requests: ["bytesMax", "reads", "webhook", "webhookToken"],
   merge: [
     "backupquorum",
     "storagequorum",

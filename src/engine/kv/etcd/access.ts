@@ -35,6 +35,8 @@ export type KvCredentials = {
   /** The common name of a verified client certificate, which is empty if it has none. */
   readonly certificateName: string | null;
   readonly stranger: Stranger | null;
+  /** Where the request has come from, for the record of requests. */
+  readonly origin?: { readonly port: "admin" | "etcd"; client(): string | undefined };
 };
 
 /** Authenticates a caller, or returns null. A secret takes precedence over a certificate. */

@@ -30,6 +30,7 @@ import { CallCounts } from "./metrics.ts";
 import type { Encoding } from "./pieces.ts";
 import { type EtcdMessage, type Int64, int64, type MethodName } from "./proto.ts";
 import { deferredOpsIn, EtcdReads, type ReadClient } from "./reads.ts";
+import { withEtcdLine } from "./request-lines.ts";
 import {
   bigintField,
   numberField,
@@ -51,6 +52,13 @@ type Opened = {
   readonly outlet: ResponseSink;
   readonly needsLeader: boolean;
   caller: KvCaller | null;
+};
+
+type AdmittedCall = {
+  readonly name: Exclude<MethodName, "watch" | "observe" | "health" | "authenticate" | "snapshot">;
+  readonly request: EtcdMessage;
+  readonly credentials: KvCredentials;
+  readonly caller: KvCaller;
 };
 
 export type StreamName = "watch" | "keepAlive" | "observe";
@@ -83,13 +91,22 @@ export class EtcdApi {
     client: WaitingClient,
     encoding: Encoding,
   ): Promise<object> {
-    const { store } = this.deps;
-    const reader = { client, encoding };
     if (name === "health") return { status: this.deps.isReady() ? SERVING : NOT_SERVING };
     if (name === "authenticate") return this.authenticate(String(request["password"]));
     if (name === "snapshot") throw noSnapshots();
     const caller = await this.admit(credentials);
-    await store.open();
+    await this.deps.store.open();
+    const call = { name, request, credentials, caller };
+    return await withEtcdLine(this.deps.requests, call, () =>
+      this.serve(call, { client, encoding }),
+    );
+  }
+
+  private async serve(
+    { name, request, credentials, caller }: AdmittedCall,
+    reader: ReadClient,
+  ): Promise<object> {
+    const [{ store }, { client }] = [this.deps, reader];
     switch (name) {
       case "range": {
         const range = parseEtcdRange(request);

@@ -5,6 +5,7 @@
 
 import type { AdminAccess } from "../../http/access.ts";
 import type { Metric } from "../../http/metrics.ts";
+import type { RequestSink } from "../../requests/line.ts";
 import type { EtcdLimits } from "../settings.ts";
 import type { KvCredentials } from "./access.ts";
 import type { EtcdError } from "./errors.ts";
@@ -25,6 +26,7 @@ export type ApiDeps = {
   readonly limits: EtcdLimits;
   readonly clusterId: Uint8Array;
   readonly self: string;
+  readonly requests?: RequestSink;
   facts(): NodeFacts;
   /** The members, with the URLs of their etcd ports, as far as they are known. */
   members(): Promise<readonly { name: string; peer: string; url: string; votes: boolean }[]>;

@@ -99,6 +99,7 @@ export async function runEtcdJsonCall(
     secret: bearerOf(request) ?? (request.header("authorization") || null),
     certificateName: request.certificateName?.() ?? null,
     stranger: request.stranger,
+    origin: { port: isStrict ? "admin" : "etcd", client: () => request.address } as const,
   };
   if (name === "watch" || name === "observe") {
     const stream = streamLines(api, name, messages, credentials, request, pause);

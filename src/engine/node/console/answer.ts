@@ -41,7 +41,7 @@ const ADMIN_ROUTES = [
   "usage",
 ]
   .map((name) => `/admin/s3/${name}`)
-  .concat(REPORTS);
+  .concat(REPORTS, "/admin/requests");
 
 const UNSIGNED = { hash: UNSIGNED_PAYLOAD, signing: null, isChecksumOfBody: true };
 
@@ -119,6 +119,7 @@ async function relayAdmin(request: S3Request, parts: ConsoleParts): Promise<Http
   const answer = await parts.answerAdmin({
     method: request.method,
     stranger: "unknown",
+    address: request.address,
     target: request.target.slice("/admin".length),
     header: (name) => request.headers.get(name),
     body: (bytesMax) => toPromise(new Payload(request, { ...UNSIGNED, bytesMax }).bytes()),

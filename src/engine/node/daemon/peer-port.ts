@@ -37,6 +37,7 @@ export function listenOnPeerPort(
       if (replica.handles(body)) return replica.request(from, body);
       if (readsChunkZero(body))
         return toPromise(answerChunkZero(body, (each) => futureOf(daemon.s3.request(each))));
+      if (daemon.requests.handles(body)) return daemon.requests.answer(body);
       if (daemon.s3.handles(body)) return daemon.s3.request(body);
       return log.request(from, body).then(wireAnswer);
     },

@@ -21,6 +21,7 @@ import { endpointText } from "../../os/endpoint.ts";
 import { random } from "../../os/random.ts";
 import { isLeaving } from "../../paxos/cluster/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
+import type { RequestService } from "../../requests/service.ts";
 import { DamageRegistry } from "../damage.ts";
 import { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";
@@ -29,6 +30,7 @@ import { MarkRecorder } from "../events/marks.ts";
 import { ClientPorts } from "../http/client-ports.ts";
 import { etcdUrlOf } from "../kv/host.ts";
 import { LiveConfig } from "../live-config.ts";
+import { requestServiceOf } from "../requests/service.ts";
 import { S3Host } from "../s3/host.ts";
 import { PresetApplier } from "../s3/presets.ts";
 import { Lifecycle } from "./lifecycle.ts";
@@ -46,6 +48,7 @@ export class DaemonState {
   readonly lifecycle: Lifecycle;
   readonly s3: S3Host;
   readonly clients: ClientPorts;
+  readonly requests: RequestService;
   private readonly startedMs = performance.now();
   readonly boot = toHex(random(16));
   readonly events: EventLog;
@@ -91,7 +94,12 @@ export class DaemonState {
     this.ended = this.lifecycle.ended;
     this.dataDisks = new DataDisks(node, this.events, this.stalls);
     this.clients = new ClientPorts(this.node, this.events, this.mark);
+    this.requests = requestServiceOf(this.node, this.events, {
+      members: () => this.s3.openTable().deps.members(),
+      call: (to, request) => this.s3.call(to, request),
+    });
     this.s3 = new S3Host(this.node, {
+      requests: this.requests,
       entrance: this.clients.entrance("s3"),
       times: this.clients.times,
       reads: this.reads,

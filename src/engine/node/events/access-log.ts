@@ -33,6 +33,8 @@ type Budget = {
 };
 
 export class AccessLog {
+  /** Gets every line, whatever the budgets. */
+  onLine: LogAccess = () => {};
   private readonly write: WriteLine;
   private readonly budgets = new Map<AccessMessage, Budget>();
   private timer: Timer | undefined;
@@ -42,6 +44,7 @@ export class AccessLog {
   }
 
   readonly log: LogAccess = (message, fields) => {
+    this.onLine(message, fields);
     this.timer ??= setTimeout(() => this.endWindow(), ACCESS_WINDOW_MS).unref();
     const { level, linesMax, perClientMax, skipsRepeats } = RULES[message];
     const budget = this.budgets.getOrInsertComputed(message, () => ({
@@ -51,7 +54,7 @@ export class AccessLog {
       seen: new Set(),
     }));
     const ofClient = budget.byClient.get(fields["client"]) ?? 0;
-    const line = JSON.stringify(fields);
+    const line = JSON.stringify({ ...fields, request: undefined });
     if (budget.written >= linesMax || ofClient >= perClientMax || budget.seen.has(line)) {
       budget.leftOut++;
       return;

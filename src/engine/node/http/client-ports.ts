@@ -11,6 +11,7 @@ import type { SentJson } from "../../base/shape.ts";
 import { trustOfNode } from "../../calls/client-trust.ts";
 import type { NodeSettings } from "../../config/config.ts";
 import { watchFiles } from "../../config/file-watch.ts";
+import { proxyRangesOf } from "../../config/requests-config.ts";
 import { type AutoTls, tokenRotations } from "../../config/security-config.ts";
 import type { PendingStep } from "../../http/health.ts";
 import { type LocalUsers, strangerOf } from "../../http/local-users.ts";
@@ -23,6 +24,7 @@ import { endpointText, LOOPBACK_HOST } from "../../os/endpoint.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import { userAtOtherEnd } from "../../os/socket-user.ts";
 import { localUsersOf } from "../../os/user-ids.ts";
+import { forwardedClient, RELAYED_HEADER, relayedClient } from "../../requests/proxies.ts";
 import { PeriodicJobs } from "../daemon/chores.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { CertificateIssuer } from "../tls/issuer.ts";
@@ -112,8 +114,12 @@ export class ClientPorts {
 
   entrance(port: ClientPort): AcceptPolicy {
     const isMutual = this.node.tls?.clientCaPorts.includes(port) === true;
+    const proxies = proxyRangesOf(this.node.proxies);
     return {
       slots: this.descriptors.of(port),
+      forwarded: (sender, header) =>
+        relayedClient(header(RELAYED_HEADER), this.node.adminToken, this.node.oldAdminToken) ??
+        forwardedClient(proxies, sender, header),
       certificate: () => (isMutual ? this.certificate?.mutual : null) ?? this.certificate,
       // A client certificate is a credential, whoever shows it.
       strangerAt: (socket) =>

@@ -7,6 +7,7 @@
 
 import { STATUS_CODES } from "node:http";
 import type { Duplex } from "node:stream";
+import { bareAddress } from "../../base/address-range.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import { bearerOf } from "../../http/access.ts";
 import type { BodyReader } from "../../http/body.ts";
@@ -62,6 +63,8 @@ export class HttpConnection extends Http1Connection {
   /** The common name in the client's TLS certificate. Only the etcd port sets it, for authentication. */
   certificateName: string | null = null;
   stranger: Stranger | null = "unknown";
+  /** The address at the other end. A closed socket no longer tells it. */
+  readonly sender: string;
   private readonly host: ConnectionHost;
   /** Whether it lingers after a request that was read whole, and so needs no reset at its deadline. */
   private awaitsClose = false;
@@ -80,6 +83,7 @@ export class HttpConnection extends Http1Connection {
   constructor(socket: ClientSocket, host: ConnectionHost) {
     super(socket, host.unread);
     this.host = host;
+    this.sender = bareAddress(socket.remoteAddress ?? "");
     this.expect(host.limits.headersMs);
   }
 
@@ -189,7 +193,7 @@ export class HttpConnection extends Http1Connection {
     if (answer.refusal !== undefined) {
       const operation = `${head.method} ${splitTarget(head.target).path}`;
       const secret = bearerOf(exchange) ?? exchange.header("authorization") ?? null;
-      host.refused(this.socket.remoteAddress, operation, answer.refusal, secret);
+      host.refused(exchange.address, operation, answer.refusal, secret);
     }
     if (this.exchange !== exchange) return; // the client is gone
     if (exchange.isStream) this.expect(host.limits.answerMs);

@@ -25,10 +25,13 @@ export type ExchangeHost = {
   /** Reserves memory for a body from the shared budget. Throws if it is exhausted. */
   reserve(bytes: number): void;
   release(bytes: number): void;
+  /** The address of the client, which is `sender` unless that is a proxy. */
+  clientOf(sender: string, header: HttpRequest["header"]): string;
 };
 
 /** What a request needs of the connection that it came on. */
 type Carrier = {
+  readonly sender: string;
   readonly certificateName: string | null;
   readonly stranger: Stranger | null;
   readonly isHalfClosed: boolean;
@@ -77,6 +80,10 @@ export class HttpExchange implements HttpRequest {
 
   get stranger(): Stranger | null {
     return this.connection.stranger;
+  }
+
+  get address(): string {
+    return this.host.clientOf(this.connection.sender, (name) => this.header(name));
   }
 
   get memory(): AnswerMemory {

@@ -4,6 +4,7 @@
  * server's deadlines and budgets.
  */
 
+import { bareAddress } from "../../base/address-range.ts";
 import type { Http2Session } from "../../http/http2/session.ts";
 import type { Stranger } from "../../http/local-users.ts";
 import { atTickEnd } from "../../os/tick.ts";
@@ -44,8 +45,12 @@ export class Http2Socket {
     this.certificateName = certificateName;
   }
 
+  get sender(): string {
+    return bareAddress(this.socket.remoteAddress ?? "");
+  }
+
   refused(operation: string, reason: string, secret: string | null): void {
-    this.host.refused(this.socket.remoteAddress, operation, reason, secret);
+    this.host.refused(this.sender, operation, reason, secret);
   }
 
   // ---------------------------------------------------------------- for the HTTP server

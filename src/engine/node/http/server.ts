@@ -22,6 +22,7 @@ import { endRest, repeatEvery } from "../../os/beat.ts";
 import { type ConnectionSlots, UNLIMITED_SLOTS } from "../../os/descriptors.ts";
 import { type Endpoint, listenError } from "../../os/endpoint.ts";
 import type { AcceptedSocket } from "../../os/socket-user.ts";
+import type { FindForwarded } from "../../requests/proxies.ts";
 import { NBD_KNOCK } from "../../volume/nbd/protocol.ts";
 import { type Certificate, certificateNameOf, withHttp2 } from "./certificate.ts";
 import {
@@ -77,6 +78,8 @@ export type AcceptPolicy = {
   certificate(): Certificate | null;
   /** Returns the client of a new connection, if it is a user of this machine who must show credentials. */
   readonly strangerAt?: (socket: AcceptedSocket) => Stranger | null;
+  /** Returns the client behind a sender that is a named proxy or a member's relay, and otherwise null. */
+  readonly forwarded?: FindForwarded;
   /** Logs that a client of this port was turned away. */
   readonly onRefused?: (client: string, fields: AccessFields) => void;
   /** Serves the clients that speak HTTP/2. Without it they are refused. */
@@ -209,6 +212,10 @@ class HttpService implements HttpServer, ConnectionHost {
   refused(client: string, operation: string, reason: string, secret: string | null): void {
     const token = appTokenName(secret ?? "") ?? undefined;
     this.entrance.onRefused?.(client, { operation, token, reason });
+  }
+
+  clientOf(sender: string, header: HttpRequest["header"]): string {
+    return this.entrance.forwarded?.(sender, header)?.address ?? sender;
   }
 
   began(): void {

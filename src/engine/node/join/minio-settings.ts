@@ -44,7 +44,8 @@ const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
     /^MINIO_(IDENTITY(?!_OPENID_)|POLICY_(PLUGIN|OPA)|IAM_(OPA|JWKS))_/,
     "access control by another service",
   ],
-  [/^MINIO_AUDIT_/, "an audit log in another service"],
+  [/^MINIO_AUDIT_(?!WEBHOOK_)/, "an audit log in another service than a webhook"],
+  [/^MINIO_AUDIT_WEBHOOK_CLIENT_/, "a client certificate for the audit webhook"],
   [/^MINIO_WORM=/, "a lock on every object"],
   [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9]|VOLUMES=.*(\.\.\.|\S \S))/, "several drives"],
   [/^MINIO_CONFIG(_ENV_FILE)?=/, "the settings in a file of MinIO's"],
@@ -83,7 +84,8 @@ export async function translateMinio(
   const names = Object.keys(env).filter((name) => name.startsWith("MINIO_") && env[name]);
   for (const name of names) mustAskNoProtection(name, env[name] ?? "");
   if (!env["CAIRN_TLS_CERT"] && options.tls !== "auto") rejectMinioTls(options["certs-dir"], env);
-  webhooksFromVariables(env); // the node reads them itself, but only after it has prepared its directory
+  // The node reads the webhooks itself, but only after it has prepared its directory.
+  for (const purpose of ["NOTIFY", "AUDIT"] as const) webhooksFromVariables(env, purpose);
   const understood = [KNOWN, WEBHOOK_VARIABLES, OPENID_VARIABLES];
   const ignored = names.filter((name) => !understood.some((each) => each.test(name))).sort();
   const identities = openIdFromVariables(env);

@@ -91,7 +91,8 @@ class Call implements StreamListener {
       headers.get("token") ?? headers.get("authorization")?.replace(/^bearer +/i, "") ?? null;
     if (secret !== null && !this.reserve(secret.length)) return;
     const { certificateName, stranger } = this.socket;
-    this.credentials = { secret, certificateName, stranger };
+    const origin = { port: "etcd", client: () => this.socket.sender } as const;
+    this.credentials = { secret, certificateName, stranger, origin };
     if (isStream(name)) {
       const resume = (): void => void (this.isOver || this.opened?.resume());
       const outlet = {

@@ -23,6 +23,7 @@ import { random } from "../../os/random.ts";
 import { atTickEnd } from "../../os/tick.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
+import type { RequestSink } from "../../requests/line.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -49,6 +50,7 @@ export type EtcdParts = {
   readonly replica: Replica;
   readonly reads: LargeReads;
   readonly clients: ClientPorts;
+  readonly requests: RequestSink;
   readonly keepsLeases: boolean;
   isReady(): boolean;
   readonly defragment: ApiDeps["defragment"];
@@ -181,6 +183,7 @@ export class EtcdHost {
       limits: node.etcdLimits,
       clusterId: node.clusterId,
       self: node.self.name,
+      requests: this.parts.requests,
       facts: () => {
         const { leader, round, last } = replica.facts();
         return {

@@ -22,7 +22,7 @@ import type { Disk } from "../store/disk.ts";
 import { commitServiceRows, cursorStoreOn } from "../store/service-rows.ts";
 
 type Options = Pick<HostOptions, "mark" | "halt"> &
-  Pick<S3Deps, "isGateOpen" | "setServing" | "webhooks"> & {
+  Pick<S3Deps, "isGateOpen" | "setServing" | "webhooks" | "requests"> & {
     readonly config: NodeConfig;
     readonly disk: Disk;
     readonly dataDisks: DataDisks;
@@ -38,6 +38,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
   readonly isGateOpen: S3Deps["isGateOpen"];
   readonly setServing: S3Deps["setServing"];
   readonly webhooks: S3Deps["webhooks"];
+  readonly requests: S3Deps["requests"];
   rowReadCount = 0;
   private readonly replica: Replica;
   private readonly dataDisks: DataDisks;
@@ -51,6 +52,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     this.isGateOpen = options.isGateOpen;
     this.setServing = options.setServing;
     this.webhooks = options.webhooks;
+    this.requests = options.requests;
     this.replica = options.replica;
     this.dataDisks = options.dataDisks;
     this.answer = options.answer;

@@ -29,9 +29,11 @@ import type { Endpoint } from "../../os/endpoint.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import { random } from "../../os/random.ts";
 import { collectRead, type LargeReads } from "../../paxos/services/large-read.ts";
+import type { RequestAccess } from "../../requests/service.ts";
 import type { StalePresetReport } from "../../s3/admin/leftovers.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
+import { BucketSizes } from "../../s3/api/buckets/metrics.ts";
 import { readRawSpans } from "../../s3/api/data/jobs.ts";
 import { divideTransitBudget } from "../../s3/api/data/transit.ts";
 import { type GatewayOptions, S3Gateway } from "../../s3/api/gateway.ts";
@@ -72,6 +74,7 @@ const WITHDRAW_GRACE_MS = 30_000;
 
 export type S3Hooks = {
   readonly entrance: AcceptPolicy;
+  readonly requests: RequestAccess;
   readonly times: RequestTimes;
   readonly reads: LargeReads;
   readonly dataDisks: DataDisks;
@@ -102,6 +105,7 @@ export class S3Host {
   private console: { readonly port: LanePort; readonly parts: ConsoleParts } | null = null;
   private deps: NodeS3Deps | null = null;
   private table: S3Node | null = null;
+  private bucketSizes: BucketSizes | null = null;
   private isClosed = false;
 
   constructor(node: NodeConfig, hooks: S3Hooks) {
@@ -116,6 +120,7 @@ export class S3Host {
       ...node.s3,
       signIn: this.signIn,
       logAccess: hooks.logAccess,
+      requests: hooks.requests,
       minio: hooks.minio,
       acls: hooks.presets.acls,
       name: `${node.self.name}-${Date.now().toString(36)}`,
@@ -141,10 +146,12 @@ export class S3Host {
   /** Opens the S3 port, before the store is open. */
   async listen(lanes: Lanes): Promise<void> {
     this.lanes = new S3Lanes(lanes, this.backlog, {
-      answer: (request) =>
-        request.port === "console" && this.console !== null
+      answer: (received) => {
+        const request = this.asClientSent(received);
+        return request.port === "console" && this.console !== null
           ? this.answerConsole(request, this.console.parts)
-          : this.answer(request),
+          : this.answer(request);
+      },
       failed: (error) => this.failed(error),
     });
     this.secret.load();
@@ -207,6 +214,7 @@ export class S3Host {
           ? futureOf(answerAuditRequest(hooks.log(), request))
           : spawn(table.answer(request)),
       webhooks: this.webhooks,
+      requests: hooks.requests,
       isGateOpen: () => this.server !== null && hooks.health().ready && !this.secret.isWrong(),
       setServing: (isServing) => futureOf(this.setServing(isServing)),
     });
@@ -310,8 +318,17 @@ export class S3Host {
     if (table === null) return [];
     return [
       ...s3Metrics(table, gateway, server !== null, this.hooks.health().ready),
+      ...gateway.bucketRequests.metrics(this.hooks.health().ready ? table.deps : null),
       ...this.backlog.metrics(),
     ];
+  }
+
+  /** The sizes and quotas of the buckets, which are the same on every node. */
+  bucketMetrics(): Metric[] {
+    const { table } = this;
+    if (table === null || !this.hooks.health().ready) return [];
+    this.bucketSizes ??= new BucketSizes(table.deps, (error) => this.failed(error));
+    return this.bucketSizes.metrics();
   }
 
   /** What the transfers of this thread and of each worker wait for. */
@@ -343,6 +360,13 @@ export class S3Host {
     return toPromise(unreachableMembers(host, members));
   }
 
+  /** Sends a request to another member. It is refused while this node starts or stops. */
+  async call(to: NodeId, request: WireRequest): Promise<Answer> {
+    const { table } = this;
+    if (table === null) return refused("NOT_READY", `${this.node.self.name} is stopping`);
+    return toPromise(table.deps.call(to, request));
+  }
+
   /** Returns the running S3 service. Throws NOT_READY while the node is starting or stopping. */
   openTable(): S3Node {
     if (this.table === null) throw new EngineError("NOT_READY", "the chunk store is not open");
@@ -368,6 +392,15 @@ export class S3Host {
     this.table = null;
     this.deps?.close();
     this.lanes?.closeChunks();
+  }
+
+  /** A request with the address and the scheme of its own client, if a proxy has passed it on. */
+  private asClientSent(request: S3Request): S3Request {
+    const { address, headers } = request;
+    const client = this.hooks.entrance.forwarded?.(address, (name) => headers.get(name));
+    if (client == null) return request;
+    const scheme = client.isSecure === null ? {} : { isSecure: client.isSecure, tlsVersion: null };
+    return { ...request, address: client.address, ...scheme };
   }
 
   private answer(request: S3Request): Promise<S3Response | null> {

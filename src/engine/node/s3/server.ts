@@ -3,6 +3,7 @@
  * TLS if the port has a certificate, checks their deadlines, and ends them when the port closes.
  */
 
+import { bareAddress } from "../../base/address-range.ts";
 import { adoptSocket, detachSocket } from "../../os/move-socket.ts";
 import type { GatewayPort } from "../../s3/protocol/request.ts";
 import { UnreadAnswers } from "../http/client-memory.ts";
@@ -83,8 +84,7 @@ export class S3Server {
     const { promise, resolve } = Promise.withResolvers<void>();
     const open = (raw: Socket): void => {
       raw.setNoDelay(true);
-      // A socket that listens on `::` shows an IPv4 client as `::ffff:1.2.3.4`.
-      const address = (raw.remoteAddress ?? "").replace(/^::ffff:(?=\d+\.)/, "");
+      const address = bareAddress(raw.remoteAddress ?? "");
       const socket = pem === null ? raw : startTls(raw, { pem }, handlers)[1];
       const leave = (rest: Uint8Array): void => {
         const moved = detachSocket(raw);

@@ -17,7 +17,7 @@ const ANSWER_BYTES_MAX = 64 * 1_024;
 export const openWebhooks = (configs: readonly WebhookConfig[]): Map<string, Webhook> =>
   new Map(configs.map((config) => [config.name, openWebhook(config)]));
 
-function openWebhook({ endpoint, authToken }: WebhookConfig): Webhook {
+export function openWebhook({ endpoint, authToken }: WebhookConfig): Webhook {
   const headers: Record<string, string> = { "content-type": "application/json" };
   if (authToken !== null)
     headers["authorization"] = authToken.includes(" ") ? authToken : `Bearer ${authToken}`;

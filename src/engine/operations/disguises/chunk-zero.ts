@@ -19,7 +19,10 @@ type Call = (request: WireRequest) => Future<Answer>;
 
 /** Whether 0.9.0 would close its link at this request of `Host.call`. */
 export const isNewRequest = ({ kind }: WireRequest): boolean =>
-  kind === "chunk.report" || kind === "chunk.declared" || kind === "chunk.room";
+  kind === "chunk.report" ||
+  kind === "chunk.declared" ||
+  kind === "chunk.room" ||
+  kind.startsWith("requests.");
 
 /** Gets the answer to such a request from a member of any release. */
 export function* callAnyRelease(

@@ -7,6 +7,7 @@ import type { Semaphore } from "../../base/semaphore.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
 import type { LogAccess } from "../../http/access.ts";
 import type { LargeRead } from "../../paxos/services/large-read.ts";
+import type { RequestAccess } from "../../requests/service.ts";
 import type { LogClient } from "../audit/log-client.ts";
 import { auditOf } from "../metadata/audit/trail.ts";
 import type { S3Command } from "../metadata/commands.ts";
@@ -83,6 +84,8 @@ export type S3Services = DataPath & {
   readonly minio: MinioMode | undefined;
   readonly acls: AclDefaults;
   readonly logAccess: LogAccess;
+  /** The record of requests, which a simulated gateway lacks. */
+  readonly requests?: RequestAccess | undefined;
 };
 
 /** How a request was signed, in the terms of a policy's conditions. `signedMs` is NaN in Version 2. */
@@ -98,6 +101,13 @@ export type S3Caller = {
   readonly signature: Signature | null;
   readonly payloadHash: string;
   readonly signing: ChunkSigning | null;
+};
+
+export type DeletionOutcome = {
+  readonly key: string;
+  readonly versionId: string | null;
+  readonly isMarker: boolean;
+  readonly error: S3Error | null;
 };
 
 export const ANONYMOUS: S3Caller = {
@@ -146,6 +156,10 @@ export class S3Call {
   /** What the evaluator has last refused. Some refusals only leave a part out of the response. */
   lastRefused: RefusedAction | null = null;
   found: Bucket | null = null;
+  /** The object that the request is about, if that is not the one in its path. */
+  objectKey: string | null = null;
+  /** What has become of each object that the request deletes, for the record of requests. */
+  deletions: DeletionOutcome[] | null = null;
   /** The time that a majority of nodes agreed on for this request. Null unless a policy or an expiry needed it. */
   agreedMs: number | null = null;
   /** The request ID that the response reports. */

@@ -22,11 +22,13 @@ import type { S3Node } from "../service/node.ts";
 import { type AccessRefusal, explainRefusal, logRefusal } from "./auth/access-lines.ts";
 import { XML_DECLARATION } from "./body/xml.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
+import { BucketRequests } from "./buckets/metrics.ts";
 import { findBucket, REAL_SIZES, type S3Services } from "./call.ts";
 import { TransferSlots } from "./data/transfers.ts";
 import { completed, type Gate, type Visit } from "./entries/entry-point.ts";
 import { S3_ENTRY } from "./entries/s3.ts";
 import { ENTRY_POINTS } from "./entries/table.ts";
+import { addRequestLines } from "./request-lines.ts";
 import type { SignIn } from "./sign-in/sign-in.ts";
 
 export type GatewayOptions = {
@@ -47,6 +49,7 @@ export type GatewayOptions = {
   readonly large: S3Services["large"];
   readonly signIn: SignIn;
   readonly logAccess: S3Services["logAccess"];
+  readonly requests?: S3Services["requests"];
   logRoles(): LogRoles;
   /** Returns the keyring, or null if this node lacks the cluster's current secret. */
   keyring(): Keyring | null;
@@ -62,6 +65,7 @@ const LISTINGS_MAX = 64;
 export class S3Gateway {
   /** The number of answered requests, keyed by operation name and HTTP status. */
   readonly counts = new Map<string, number>();
+  readonly bucketRequests = new BucketRequests();
   private readonly options: GatewayOptions;
   private readonly gate: Gate;
   private services: S3Services | null = null;
@@ -90,25 +94,41 @@ export class S3Gateway {
   ): Task<S3Response | null> {
     const { gate, options } = this;
     const id = `${options.name}-${++this.requestCount}`;
-    const visit: Visit = { request, id, operation: "None", call: null, headers: null };
+    const visit: Visit = {
+      request,
+      id,
+      operation: "None",
+      call: null,
+      signInCall: null,
+      target: null,
+      headers: null,
+    };
+    const startMs = options.requests?.monotonicMs() ?? 0;
     let entry = S3_ENTRY;
     let response: S3Response;
+    let error: S3Error | null = null;
     try {
       const starting = this.isStarting ? options.table() : null;
       if (starting !== null) yield* this.waitWhile(starting, () => this.openServices() === null);
       const target = parseTarget(request, this.isForService(request) ? null : options.domain);
+      visit.target = target;
       entry = ENTRY_POINTS[request.port].find((each) => each.takes(request, target, gate)) ?? entry;
       response = yield* entry.answer(visit, target, gate);
     } catch (thrown) {
       if (thrown instanceof LaneNeeded) return null;
-      const error = asS3Error(thrown);
+      error = asS3Error(thrown);
       if (error === null) options.onBug(thrown);
       else if (visit.call !== null) {
         logRefusal(visit.call, visit.operation, error);
         onRefusal?.(explainRefusal(visit.call, error));
       }
-      response = entry.refusal(error ?? new S3Error("InternalError"), id, visit.call);
+      error ??= new S3Error("InternalError");
+      response = entry.refusal(error, id, visit.call);
     }
+    if (options.requests !== undefined)
+      addRequestLines(options.requests, visit, { response, error, startMs });
+    if (visit.call?.found && visit.operation !== "Admin")
+      this.bucketRequests.count(visit.call.bucketName, request.method, response.status);
     const counted = `${visit.operation} ${response.status}`;
     this.counts.set(counted, (this.counts.get(counted) ?? 0) + 1);
     if (visit.call?.isAnswerBegun === true)
@@ -133,6 +153,7 @@ export class S3Gateway {
       minio: options.minio,
       acls: options.acls,
       logAccess: options.logAccess,
+      requests: options.requests,
       random: options.random,
       mover: table.mover,
       transfers: new TransferSlots(table.mover),

@@ -15,6 +15,7 @@ import type { CursorStore } from "../../host/saved-cursor.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { Future, Task } from "../../host/task.ts";
 import type { TransferQueue } from "../../host/transfer-queue.ts";
+import type { RequestSink } from "../../requests/line.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
@@ -88,6 +89,8 @@ export type S3Deps = Host & {
   readonly notes: CursorStore;
   /** The webhooks of this node's settings, by name. */
   readonly webhooks: ReadonlyMap<string, Webhook>;
+  /** Takes the lines about what a lifecycle rule removes. */
+  readonly requests?: RequestSink | undefined;
   /** Runs `work` on this node's replica of the S3 metadata. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: S3Rows) => T): T;
   /** The total number of metadata rows read so far, for metrics. The simulator does not count them. */

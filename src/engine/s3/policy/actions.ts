@@ -101,6 +101,7 @@ export const ACCOUNT_ACTIONS = [
   "admin:RemoveServiceAccount",
   "admin:RemoveUserFromGroup",
   "admin:ServerInfo",
+  "admin:ServerTrace",
   "admin:SetBucketQuota",
   "admin:UpdatePolicyAssociation",
   "admin:UpdateServiceAccount",

@@ -2,8 +2,10 @@
  * The conditions of a bucket policy: their keys and operators, and what each operator makes of a key
  * that the request lacks or has several values for.
  */
+
+import { addressRange } from "../../base/address-range.ts";
 import { S3Error } from "../protocol/errors.ts";
-import { addressRange, type Matcher, plainTextOf } from "./patterns.ts";
+import { type Matcher, plainTextOf } from "./patterns.ts";
 
 /** As in S3, a policy that admits a wider range of addresses counts as public. */
 const PRIVATE_PREFIX_LENGTH_MIN = { v4: 8, v6: 32 };

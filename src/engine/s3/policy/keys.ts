@@ -51,6 +51,8 @@ export type KeyIdentity = {
 };
 export type AccessKey = S3Credentials & {
   readonly grants: readonly Grant[];
+  /** What its maker has called it. */
+  readonly name?: string | undefined;
   /** Absent for a key that stands alone. */
   readonly identity?: KeyIdentity;
   /** The expiry of a key that stands alone, which also ends the keys that have its rights. */
@@ -147,7 +149,7 @@ export class Keyring {
     this.id = secretIdOf(secret);
     this.secret = secret;
     this.older = older;
-    this.root = { ...rootCredentials(secret), grants: [parseGrant(ALL_RIGHTS)] };
+    this.root = { ...rootCredentials(secret), name: "root", grants: [parseGrant(ALL_RIGHTS)] };
   }
 
   oldRootKeys(): readonly string[] {
@@ -205,11 +207,12 @@ export class Keyring {
     if (row.isRevoked || isDroppedKey(row) || row.limits?.isDisabled) return null;
     return cached(
       this.opened,
-      JSON.stringify([accessKey, row.grants, row.sealed.toBase64(), row.limits]),
+      JSON.stringify([accessKey, row.grants, row.sealed.toBase64(), row.limits, row.name]),
       () => ({
         accessKey,
         secretKey: this.unseal(accessKey, row.sealed),
         grants: row.grants.map(parseGrant),
+        name: row.name || undefined,
         ownerExpiresMs: row.limits?.expiresMs ?? undefined,
       }),
     );

@@ -8,6 +8,7 @@ import { type AdminView, dispatchAdmin } from "../../../admin/admin.ts";
 import type { nodeStatus } from "../../../admin/answers.ts";
 import { digestLines } from "../../../admin/dumps.ts";
 import { type ReplicaOperator, replicaHandlers } from "../../../admin/operate.ts";
+import { requestHandlers } from "../../../admin/requests.ts";
 import { serveChangedKeys } from "../../../admin/store-rows.ts";
 import { jsonLinesResponse } from "../../../admin/store-trees.ts";
 import { RELEASE_HEADER } from "../../../admin/table.ts";
@@ -141,6 +142,7 @@ export function adminView(parts: DaemonState): AdminView {
   });
   const own: Omit<AdminView, keyof AdminAccess> = {
     cluster: toHex(config.node.clusterId),
+    requests: parts.requests,
     health: () => parts.health(),
     readiness: () => toPromise(readiness.check()),
     status: () => ({
@@ -211,6 +213,7 @@ export function adminView(parts: DaemonState): AdminView {
           ...s3.metrics(),
           ...(parts.isClosing ? [] : (parts.services?.etcd.metrics() ?? [])),
           ...clients.metrics(),
+          ...parts.requests.metrics(),
           ...backups.metrics(),
           ...(parts.isClosing ? [] : (parts.services?.scrubs.metrics() ?? [])),
           ...parts.dataDisks.metrics(),
@@ -236,8 +239,8 @@ export function adminView(parts: DaemonState): AdminView {
       "GET /waiting": () => listWaiting(parts),
       "GET /overview": ({ request }) => overview(request),
       "GET /overview/findings": ({ request }) => findings(request),
-      "GET /overview/metrics": ({ request }) =>
-        overview(request).then(overviewMetrics).then(metricsAnswer),
+      "GET /overview/metrics": async ({ request }) =>
+        metricsAnswer([...overviewMetrics(await overview(request)), ...s3.bucketMetrics()]),
       "POST /capture": ({ body, request }) => capture(body, request.signal),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
       "POST /disks/use": ({ body }) => toPromise(parts.dataDisks.accept(body.dir)),
@@ -285,6 +288,7 @@ export function adminView(parts: DaemonState): AdminView {
       ),
       ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }),
       ...backups.handlers,
+      ...requestHandlers(parts.requests),
       ...authorityHandlers(config.node, parts, () => parts.requireMember().nodeParts),
       ...unfinishedHandlers(() => parts.requireMember().nodeParts),
     },

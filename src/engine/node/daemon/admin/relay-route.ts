@@ -19,12 +19,12 @@ import { tlsTrustError } from "../../../calls/request-failures.ts";
 import type { NodeConfig } from "../../../config/config.ts";
 import { accessRulesOf, urlOf } from "../../../config/security-config.ts";
 import { admitCaller, bearerOf, isValidToken } from "../../../http/access.ts";
-import type { HttpHead } from "../../../http/head.ts";
 import type { HttpHandler, HttpRequest } from "../../../http/types.ts";
 import { isApplicationToken } from "../../../kv/etcd/access.ts";
 import type { ConnectionSlots } from "../../../os/descriptors.ts";
 import { type Endpoint, fetchErrorText, LOOPBACK_HOST } from "../../../os/endpoint.ts";
 import { bindAddressOf } from "../../../os/own-name.ts";
+import { RELAYED_HEADER, relayedFor } from "../../../requests/proxies.ts";
 import type { RelayedAnswer } from "../../http/connection.ts";
 import { HttpExchange } from "../../http/exchange.ts";
 
@@ -32,7 +32,7 @@ const CONNECT_MS = 3_000;
 const TARGET = /^\/via\/([^/]+)\/(admin|log|s3)(\/.*)$/;
 /** The log paths that the read-only token may access. They expose hashes and sizes, but no entries. */
 const WITHOUT_ENTRIES = /^\/log(\/|\/checkpoint|\/proof|\/tile\/\d+(\/x?\d+)+(\.p\/\d+)?)?(\?|$)/;
-const HOP_HEADERS = ["connection", FINGERPRINT_HEADER, MEMBER_HEADER];
+const HOP_HEADERS = ["connection", FINGERPRINT_HEADER, MEMBER_HEADER, RELAYED_HEADER];
 const LOOPBACK_OF: Readonly<Record<string, string>> = { "0.0.0.0": LOOPBACK_HOST, "::": "::1" };
 
 type Hop = {
@@ -82,7 +82,7 @@ async function relay(
   });
   far.once("close", () => slots.giveBack());
   far.setNoDelay(true);
-  far.write(headFor(request.head, hop, fingerprintOf(node)), "latin1");
+  far.write(headFor(request, hop, node), "latin1");
   return { status: 200, headers: {}, body: new Uint8Array(0), far };
 }
 
@@ -154,7 +154,8 @@ async function tlsFor(node: NodeConfig, member: string, host: string): Promise<o
   return { ...trust, ...identity, ...name, rejectUnauthorized };
 }
 
-function headFor({ method, fields }: HttpHead, hop: Hop, own: string): string {
+function headFor({ head, address }: HttpExchange, hop: Hop, node: NodeConfig): string {
+  const { method, fields } = head;
   const dropped = hop.isRelay ? HOP_HEADERS : [...HOP_HEADERS, RELAY_HEADER];
   const kept = fields.text
     .split("\r\n")
@@ -163,7 +164,8 @@ function headFor({ method, fields }: HttpHead, hop: Hop, own: string): string {
   return [
     `${method} ${hop.target} HTTP/1.${fields.minor}`,
     ...kept,
-    `${FINGERPRINT_HEADER}: ${memberFingerprint(own, hop.member)}`,
+    `${FINGERPRINT_HEADER}: ${memberFingerprint(fingerprintOf(node), hop.member)}`,
+    ...(node.adminToken ? [`${RELAYED_HEADER}: ${relayedFor(address, node.adminToken)}`] : []),
     "connection: close\r\n\r\n",
   ].join("\r\n");
 }

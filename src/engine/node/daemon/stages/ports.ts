@@ -40,6 +40,8 @@ export async function openPorts(daemon: DaemonState): Promise<OpenPorts> {
   lifecycle.defer(() => lock.release());
   lifecycle.defer(reportToSupervisor(() => daemon.health()));
   makeDataPrivate(node);
+  daemon.requests.open();
+  lifecycle.defer(() => daemon.requests.close());
   await removeRunning(node.dir); // left by a run that was killed
   lifecycle.defer(await clients.open());
   lifecycle.defer(await watchTokens(daemon.config, events));

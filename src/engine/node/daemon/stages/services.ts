@@ -81,6 +81,7 @@ async function openEtcd(
     replica,
     reads,
     clients,
+    requests: daemon.requests,
     keepsLeases: daemon.options.keepsLeases === true,
     isReady: () => daemon.health().ready,
     defragment: () => toPromise(compactor.defragment()),

@@ -19,7 +19,8 @@ const REFUSALS: readonly S3Code[] = [
   "SignatureDoesNotMatch",
 ];
 
-function reasonOf({ namedKey }: S3Call, error: S3Error): string {
+/** The words for why a request has failed, which may say more than its client is told. */
+export function reasonOf({ namedKey }: S3Call, error: S3Error): string {
   if (error instanceof ProviderFailure || error instanceof NotAdmitted) return error.reason;
   return (error.code === "InvalidAccessKeyId" && namedKey?.fault) || error.message;
 }
@@ -60,7 +61,7 @@ export function logRefusal(call: S3Call, operation: string, error: S3Error): voi
   call.services.logAccess("access refused", {
     ...callerOf(call),
     ...{ operation, bucket: call.bucketName || undefined, object: call.key || undefined },
-    ...{ code: error.code, reason: reasonOf(call, error) },
+    ...{ code: error.code, reason: reasonOf(call, error), request: call.id },
   });
 }
 

@@ -27,6 +27,10 @@ export type Visit = {
   operation: string;
   /** The call whose refusal is logged, and whose headers the response gets. */
   call: S3Call | null;
+  /** The call of a request to STS, which logs its own refusals. */
+  signInCall: S3Call | null;
+  /** The request's bucket and key, once its path is parsed. */
+  target: RequestTarget | null;
   /** Further headers for the response, even if it is an error. */
   headers: Record<string, string> | null;
 };

@@ -25,6 +25,7 @@ const STS_ENTRY: EntryPoint = {
     }
     visit.operation = "AssumeRole";
     const call = Object.assign(new S3Call(yield* gate.open(), request, target), { id });
+    visit.signInCall = call;
     return yield* catching(answerSts(call, target, gate.signIn), (error) => {
       if (error instanceof S3Error) logSignInRefusal(call, error);
       throw error;

@@ -23,13 +23,18 @@ import {
 import { CONSOLE_OPERATIONS } from "./console.ts";
 import { sealEnvelope } from "./envelope.ts";
 import { POLICY_OPERATIONS } from "./policies.ts";
+import { TRACE_OPERATIONS } from "./requests.ts";
 import { SERVER_OPERATIONS } from "./server.ts";
 import { USER_OPERATIONS } from "./users.ts";
 
 const OPERATIONS: ReadonlyMap<string, AdminOperation> = new Map(
-  [USER_OPERATIONS, POLICY_OPERATIONS, ACCOUNT_OPERATIONS, SERVER_OPERATIONS].flatMap((each) =>
-    Object.entries(each),
-  ),
+  [
+    USER_OPERATIONS,
+    POLICY_OPERATIONS,
+    ACCOUNT_OPERATIONS,
+    SERVER_OPERATIONS,
+    TRACE_OPERATIONS,
+  ].flatMap((each) => Object.entries(each)),
 );
 
 const MINIO_CODES: Readonly<Record<IdentityFault, readonly [status: number, code: string]>> = {
@@ -63,7 +68,7 @@ export function adminRouteOf(call: S3Call): S3Route {
   if (operation === undefined)
     throw new S3Error(
       "NotImplemented",
-      "This is Cairn. Of MinIO's admin API it has users, groups, policies, access keys, quotas and info. For the rest, see `cairn help`.",
+      "This is Cairn. Of MinIO's admin API it has users, groups, policies, access keys, quotas, info and trace. For the rest, see `cairn help`.",
     );
   const run = (): Task<S3Response> => catching(answer(call, operation), rethrowAsMinio);
   return {

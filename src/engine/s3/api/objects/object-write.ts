@@ -188,8 +188,11 @@ function* deleteAll(
     const items = end < 0 ? rest : rest.slice(0, end);
     try {
       const command = { ...call.inBucket, items, bypasses, agreedMs: null, via: viaOf(call) };
-      results.push(...(yield* call.commit({ kind: "delete", ...command })).items);
+      const done = (yield* call.commit({ kind: "delete", ...command })).items;
+      results.push(...done);
+      noteDeletions(call, items.slice(0, done.length), done);
     } catch (thrown) {
+      noteDeletions(call, rest, asS3Error(thrown) ?? new S3Error("InternalError"));
       // Once some keys are deleted, the request as a whole can no longer be refused.
       const error = results.length === 0 ? undefined : asS3Error(thrown)?.code;
       if (error === undefined) throw thrown;
@@ -197,6 +200,26 @@ function* deleteAll(
     }
   }
   return results;
+}
+
+/** Remembers the leader's results for some items, or the error that they share. */
+function noteDeletions(
+  call: S3Call,
+  items: readonly Pick<Deletion, "key" | "versionId">[],
+  outcome: CommitResult["items"] | S3Error,
+): void {
+  const errors = new Map<string, S3Error>();
+  call.deletions ??= [];
+  for (const [at, { key, versionId }] of items.entries()) {
+    const result = outcome instanceof S3Error ? null : (outcome[at] ?? null);
+    const refusal = result?.error ? errors.getOrInsertComputed(result.error, leaderError) : null;
+    call.deletions.push({
+      key,
+      versionId: result?.versionId || versionId,
+      isMarker: result?.isMarker === true,
+      error: outcome instanceof S3Error ? outcome : refusal,
+    });
+  }
 }
 
 /** Handles DeleteObjects, and authorises each key separately. */
@@ -210,6 +233,9 @@ export function* deleteObjects(call: S3Call): Task<S3Response> {
     (object) => object["Key"],
   );
   const items = conditions.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
+  for (const { object, item } of conditions)
+    if (item instanceof S3Error)
+      noteDeletions(call, [{ key: object["Key"] ?? "", versionId: null }], item);
   const results = (yield* deleteAll(call, permissions, items)).values();
   const lineOf = ({ object, item }: (typeof conditions)[number]): string => {
     const named = leaf("Key", object["Key"]) + leaf("VersionId", object["VersionId"]);

@@ -152,6 +152,7 @@ export function* postObject(call: S3Call): Task<S3Response> {
   const { fields } = form;
   const key = checkKey(required(fields, "key").replaceAll(/\$\{filename\}/g, () => form.filename));
   if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
+  call.objectKey = key;
   const nowMs = yield* timeForExpiry(call);
   authenticate(call, fields, nowMs);
   const sizes = checkPolicy(new Map([...fields, ["bucket", bucket], ["key", key]]), nowMs);

@@ -8,7 +8,8 @@
 import { EngineError, withoutSubject } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { sleep } from "../../../host/host.ts";
-import type { Task } from "../../../host/task.ts";
+import { catching, type Task } from "../../../host/task.ts";
+import type { NewLine } from "../../../requests/line.ts";
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
 import {
   DAY_MS,
@@ -48,6 +49,9 @@ export type ExpiryReport = { versions: number; uploads: number };
 type Ruled = Bucket & { readonly name: string; readonly rules: readonly LifecycleRule[] };
 /** What a lifecycle scan has seen of the current key's newer versions: their count, and the last one's date. */
 type Newer = { key: string; noncurrentCount: number; modifiedMs: number };
+
+/** A deletion, with the ID of the rule that asks for it. */
+type DueDeletion = { readonly deletion: Deletion; readonly rule: string };
 
 export function* runExpiry(
   deps: S3Deps,
@@ -170,23 +174,34 @@ function* expireVersions(
   for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ;) {
     const { items, next, count } = deps.read((rows) => {
       const page = listVersions(rows, query);
-      const due = (entry: ListedVersion): Deletion[] =>
+      const due = (entry: ListedVersion): DueDeletion[] =>
         dueDeletion(rows, bucket, entry, newer, nowMs);
       return { items: page.entries.flatMap(due), next: page.next, count: page.entries.length };
     });
     keptCount += count - items.length;
     while (items.length > 0) {
-      const done = yield* clock.commit({
+      const committing = clock.commit({
         kind: "delete",
         via: null,
         by: "",
         bucket: name,
         bucketId,
-        items,
+        items: items.map(({ deletion }) => deletion),
         agreedMs: null,
         bypasses: null,
       });
+      const done = yield* catching(committing, (error) => {
+        if (error instanceof EngineError && error.code === "PAXOS_OUTCOME_UNKNOWN")
+          for (const item of items) addLine(deps, name, item, { status: 503, code: error.code });
+        throw error;
+      });
       if (done.error !== "") return 0;
+      for (const [at, { error, versionId }] of done.items.entries())
+        if (error === "")
+          addLine(deps, name, items[at] as DueDeletion, {
+            status: 200,
+            ...(versionId && { version: versionId }),
+          });
       report.versions += done.items.filter(({ error }) => error === "").length;
       items.splice(0, done.items.length);
     }
@@ -196,13 +211,32 @@ function* expireVersions(
   }
 }
 
+function addLine(
+  { requests }: S3Deps,
+  bucket: string,
+  { deletion, rule }: DueDeletion,
+  outcome: Pick<NewLine, "status" | "code" | "version">,
+): void {
+  requests?.add({
+    kind: "delete",
+    service: "s3",
+    owner: "lifecycle",
+    operation: "ExpireObject",
+    bucket,
+    object: deletion.key,
+    version: deletion.versionId ?? undefined,
+    rule: `the lifecycle rule ${JSON.stringify(rule)}`,
+    ...outcome,
+  });
+}
+
 function dueDeletion(
   rows: S3Rows,
   bucket: Ruled,
   { key, row, head, isLatest }: ListedVersion,
   newer: Newer,
   nowMs: number,
-): Deletion[] {
+): DueDeletion[] {
   const { rules } = bucket;
   const modifiedMs = Math.max(head.modifiedMs, earliestIn(bucket, nowMs));
   const version = { ...objectRow.decode(row.value), modifiedMs };
@@ -214,16 +248,18 @@ function dueDeletion(
   newer.noncurrentCount = hasNewer ? noncurrentCount + 1 : 0;
   newer.modifiedMs = modifiedMs;
   const ifStamp = head.stamp;
-  const permanent = [{ ...deletionOf(key, versionIdOf(head)), ifStamp }];
-  const isExpired = (expiryOf(rules, key, version)?.atMs ?? Number.POSITIVE_INFINITY) <= nowMs;
-  if (isLatest && !head.isMarker) return isExpired ? [{ ...deletionOf(key), ifStamp }] : [];
+  const dueBy = (rule: string | undefined, versionId: string | null): DueDeletion[] =>
+    rule === undefined ? [] : [{ deletion: { ...deletionOf(key, versionId), ifStamp }, rule }];
+  const expiry = expiryOf(rules, key, version);
+  const expiring = expiry !== null && expiry.atMs <= nowMs ? expiry.rule : undefined;
+  if (isLatest && !head.isMarker) return dueBy(expiring, null);
   if (isLatest) {
     const isAlone = rows.first(rowKeys.olderOf(bucket.id, key), nextRowKey(row.key)) === null;
-    const isDue = isExpired || matching.some((rule) => rule.expiresMarkers === true);
-    return isAlone && isDue ? permanent : [];
+    const rule = expiring ?? matching.find(({ expiresMarkers }) => expiresMarkers === true)?.id;
+    return isAlone ? dueBy(rule, versionIdOf(head)) : [];
   }
   const isOld = (rule: LifecycleRule): boolean =>
     oldExpiryMs(rule, replacedMs, noncurrentCount) <= nowMs;
   const isFree = blockingLock(version, { agreedMs: nowMs, bypasses: null }) === null;
-  return hasNewer && isFree && matching.some(isOld) ? permanent : [];
+  return hasNewer && isFree ? dueBy(matching.find(isOld)?.id, versionIdOf(head)) : [];
 }

@@ -1,0 +1,258 @@
+/** What the gateway and the admin port tell the record, and who may read it. */
+import { expect, test } from "bun:test";
+import { EngineError } from "../../../src/engine/base/errors.ts";
+import { lineOfAccess } from "../../../src/engine/requests/access-lines.ts";
+import { send } from "../../admin/in-process.ts";
+import { signRaw } from "../../s3/cluster.ts";
+import { Bench, statement } from "../../s3/identity/bench.ts";
+import { Members, MIB } from "./bench.ts";
+
+function recording(reads = false) {
+  const [bench, members] = [new Bench(), new Members(["a"], { bytesMax: MIB, reads })];
+  bench.requests = members.of("a");
+  const lines = async (filter = {}) => (await members.search(filter)).lines;
+  return { bench, members, lines };
+}
+
+const bulkDelete = (bench: Bench, keys, ...names: string[]) => {
+  const body = `<Delete>${names.map((name) => `<Object><Key>${name}</Key></Object>`).join("")}</Delete>`;
+  return bench.request(
+    keys,
+    "POST /docs?delete",
+    { "content-md5": Bun.MD5.hash(body, "base64") },
+    body,
+  );
+};
+
+test("a bulk delete names each object, with its caller, and the rule for one that is refused", async () => {
+  const { bench, lines } = recording();
+  await bench.user(
+    "ada",
+    statement("Allow", "s3:*"),
+    statement("Deny", "s3:DeleteObject", "docs/kept"),
+  );
+  const account = await bench.account("backup-job", "ada");
+  const { headers } = await bulkDelete(bench, account, "gone", "kept");
+  const caller = {
+    id: headers["x-amz-request-id"],
+    client: "127.0.0.1",
+    credential: "backup-job",
+    owner: "ada",
+  };
+  expect(await lines({ object: "gone" })).toMatchObject([
+    { ...caller, kind: "delete", operation: "DeleteObjects", bucket: "docs", status: 200 },
+  ]);
+  expect(await lines({ object: "kept" })).toMatchObject([
+    {
+      ...caller,
+      kind: "refusal",
+      status: 403,
+      rule: expect.stringMatching(/^the policy ada .* denies DeleteObject on docs\/kept$/),
+    },
+  ]);
+});
+
+test("a change whose outcome is unknown stays among the changes, with each of its objects", async () => {
+  const { bench, lines } = recording();
+  for (const [code, kind] of [
+    ["PAXOS_OUTCOME_UNKNOWN", "delete"],
+    ["PAXOS_NO_QUORUM", "refusal"],
+  ]) {
+    bench.beforeCommit = () => {
+      throw new EngineError(code, "no leader");
+    };
+    await bulkDelete(bench, bench.root, `${kind}/x`, `${kind}/y`);
+    const found = await lines({ object: `${kind}/`, isPrefix: true });
+    expect(found).toMatchObject(Array(2).fill({ kind, status: 503, owner: "root" }));
+  }
+});
+
+test("changes and refusals are kept by default, and reads only with the setting", async () => {
+  for (const reads of [false, true]) {
+    const { bench, members, lines } = recording(reads);
+    const key = bench.standalone("reader", ["docs:r"], "the website");
+    const versioning =
+      "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    const requests = [
+      [bench.root, "PUT /docs?versioning", versioning],
+      [bench.root, "DELETE /docs/k"],
+      [bench.root, "GET /docs/missing"],
+      [bench.root, "GET /docs"],
+      [key, "DELETE /docs/k"],
+      [null, "GET /docs/k"],
+      [null, "GET /minio/health/live"],
+    ];
+    for (const [keys, line, body] of requests) {
+      members.timeMs++;
+      await bench.request(keys, line, {}, body);
+    }
+    const read = [
+      { kind: "read", operation: "GetObject", status: 404 },
+      { kind: "read", operation: "ListObjects" },
+    ];
+    expect((await lines()).reverse()).toMatchObject([
+      {
+        kind: "admin",
+        operation: "PutBucketVersioning",
+        bucket: "docs",
+        bytesIn: versioning.length,
+      },
+      {
+        kind: "delete",
+        object: "k",
+        status: 204,
+        version: expect.any(String),
+        detail: expect.stringContaining("marker"),
+      },
+      ...(reads ? read : []),
+      {
+        kind: "refusal",
+        credential: "reader",
+        owner: "the website",
+        rule: "nothing allows DeleteObject on docs/k",
+      },
+      { kind: "refusal", operation: "GetObject", code: "AccessDenied" },
+    ]);
+  }
+});
+
+test("no line has a secret, a signature or a token, wherever a client puts it", async () => {
+  const { bench, lines } = recording(true);
+  const ada = await bench.user("ada", statement("Allow", "s3:*"));
+  const secret = "wJalrXUtnFEMIK7MDENGbPxRfiCY";
+  const signed = signRaw("http://localhost", ada, { method: "GET", path: "/docs/k" });
+  const signature = /Signature=(\w+)/.exec(signed.headers["authorization"])[1];
+  await bench.answer(signed);
+  await bench.answer({ ...signed, path: "/docs/other" });
+  await bench.request({ accessKey: secret, secretKey: "ada" }, "GET /docs/k");
+  const names = `authorization x-amz-security-token cookie x-amz-date x-amz-content-sha256 x-amz-meta-a
+    x-amz-server-side-encryption-customer-key x-amz-copy-source-server-side-encryption-customer-key referer`;
+  for (const name of names.split(/\s+/))
+    for (const keys of [null, ada])
+      for (const method of ["GET", "PUT"])
+        await bench.answer({
+          ...(keys
+            ? signRaw("http://localhost", keys, { method, path: "/docs/k" })
+            : { method, path: "/docs/k", body: "" }),
+          headers: { ...(keys && signed.headers), [name]: secret },
+        });
+  for (const name of [
+    "X-Amz-Signature",
+    "X-Amz-Credential",
+    "X-Amz-Security-Token",
+    "AWSAccessKeyId",
+    "Signature",
+  ])
+    await bench.request(null, `GET /docs/k?${name}=${secret}&Expires=9999999999`);
+  await bench.request(
+    ada,
+    `PUT /minio/admin/v3/add-user?accessKey=bob&secretKey=${secret}`,
+    {},
+    secret,
+  );
+  const text = JSON.stringify(await lines());
+  expect((await lines()).length).toBe(45);
+  for (const hidden of [secret, signature, ada.secretKey]) expect(text).not.toContain(hidden);
+  // A key whose signature is wrong is only claimed.
+  expect(await lines({ object: "other" })).toEqual([expect.not.objectContaining({ owner: "ada" })]);
+});
+
+test("a key needs admin:ServerTrace to search or follow, and then sees only S3", async () => {
+  const { bench, members } = recording();
+  members.add("a", { service: "kv", object: "/registry/secrets/db" });
+  members.add("a", { object: "photo" });
+  const users = {
+    plain: await bench.user("plain", statement("Allow", "s3:*"), {
+      Effect: "Allow",
+      Action: "admin:ServerInfo",
+    }),
+    tracer: await bench.user("tracer", { Effect: "Allow", Action: "admin:ServerTrace" }),
+  };
+  const search = (keys, filter: object) => {
+    const path = `/minio/admin/v3/cairn-requests?filter=${encodeURIComponent(JSON.stringify(filter))}`;
+    const headers = { "x-cairn-admin": "1" };
+    return bench.answer({
+      ...signRaw("http://localhost", keys, { method: "GET", path, headers }),
+      port: "console",
+    });
+  };
+  for (const filter of [{}, { service: "kv" }])
+    expect(JSON.parse((await search(users.tracer, filter)).text).lines).toMatchObject([
+      { object: "photo" },
+    ]);
+  expect((await search(users.tracer, { typo: 1 })).status).toBe(400);
+  expect((await search(users.plain, {})).code).toBe("AccessDenied");
+  expect(await bench.code(users.plain, "GET /minio/admin/v3/trace?s3=true")).toBe("AccessDenied");
+  expect(members.of("a").wantsReads).toBe(false);
+});
+
+test("the admin port's writes have lines, which show no secret of their bodies", async () => {
+  const { members, lines } = recording();
+  const view = { requests: members.of("a") };
+  const failing = (code) => () => {
+    throw new EngineError(code, "it went wrong");
+  };
+  const sent = [
+    ["POST /s3/add-key", { grants: ["docs:r"], accessKey: "app", secretKey: "a-secret-key" }],
+    ["POST /log/promote", { epoch: 2, backupquorum: 1, key: "a-secret-key" }],
+    ["DELETE /volumes/db"],
+    ["DELETE /kv/a%20b"],
+    ["GET /status"],
+    ["POST /backup/hold", { id: "h" }],
+    ["POST /members/remove", { id: "c" }, failing("PAXOS_OUTCOME_UNKNOWN")],
+    ["POST /s3/quota", { bucket: "docs", quotaBytes: 5 }, failing("NOT_FOUND")],
+  ];
+  for (const [line, body, handler] of sent) {
+    members.timeMs++;
+    await send(line, { view, body, handlers: handler && { [line]: handler } });
+  }
+  expect((await lines()).reverse()).toMatchObject([
+    {
+      kind: "admin",
+      service: "s3",
+      credential: "admin",
+      object: "app",
+      detail: "grants=docs:r accessKey=app",
+    },
+    { kind: "admin", service: "log", detail: "epoch=2 backupquorum=1" },
+    { kind: "admin", service: "volume", operation: "DELETE /volumes/:name", object: "db" },
+    { kind: "delete", service: "kv", object: "a b" },
+    { kind: "admin", service: "cluster", object: "c", code: "PAXOS_OUTCOME_UNKNOWN" },
+    { kind: "refusal", bucket: "docs", status: 404 },
+  ]);
+});
+
+test("only the admin token searches and follows on the admin port", async () => {
+  const view = { token: "admin-token", readToken: "read-token", logToken: "log-token" };
+  for (const path of ["/requests", "/requests/trace"])
+    for (const token of ["read-token", "log-token"])
+      expect(
+        (await send(`GET ${path}`, { view, headers: { authorization: `Bearer ${token}` } })).status,
+      ).toBe(403);
+});
+
+test("the other ports' refusals and the changes of rights come from the log's lines", () => {
+  const refusal = {
+    client: "10.0.0.7",
+    port: "etcd",
+    operation: "put",
+    token: "app",
+    reason: "permission denied",
+  };
+  expect(lineOfAccess("access refused", refusal)).toMatchObject({
+    kind: "refusal",
+    service: "kv",
+    credential: "app",
+  });
+  expect(lineOfAccess("access refused", { ...refusal, request: "a-1" })).toBeNull();
+  expect(
+    lineOfAccess("rights changed", {
+      key: "ada",
+      change: "updated",
+      policies: "readwrite",
+      by: "bob",
+    }),
+  ).toMatchObject({
+    ...{ kind: "admin", credential: "bob", detail: "key=ada change=updated policies=readwrite" },
+  });
+});
