@@ -111,7 +111,9 @@ browserTest(
 
 browserTest("that user's key makes a policy, a group and a user", async () => {
   await signIn(BOSS);
-  expect(await tabs()).toEqual("Buckets Keys Users Groups Policies Health Connect".split(" "));
+  expect(await tabs()).toEqual(
+    "Buckets Keys Users Groups Policies Requests Health Connect".split(" "),
+  );
   await open("Policies");
   await press(page, "Create policy");
   await box("Name").fill("own-folder");
@@ -484,6 +486,37 @@ browserTest("a deletion names the service accounts that end with it", async () =
   await press(row("own-folder"), "Delete");
   await confirm("Delete");
   await row("own-folder").waitFor({ state: "detached" });
+});
+
+browserTest("the record shows who deleted an object, and a key sees only S3 in it", async () => {
+  const name = "<img src=x onerror=alert(1)>";
+  const client = new Bun.S3Client({
+    ...{ endpoint: live.node("b").s3, bucket: "home" },
+    ...{ accessKeyId: BOSS.accessKey, secretAccessKey: BOSS.secretKey },
+  });
+  await client.write(name, "text");
+  await client.delete(name);
+  await run("kv", "put", "of-the-store", "value");
+  const search = async (object: string): Promise<void> => {
+    await open("Requests");
+    await box("Object or folder/").fill(object);
+    await press(page, "Search");
+  };
+  await signIn("admin token");
+  await search("of-the-store");
+  await shows(page, "tbody tr:only-child", /of-the-store.*admin/);
+  await signIn(BOSS);
+  await search("of-the-store");
+  await shows(page, ".empty", "No line of the record matches.");
+  await search(name);
+
+  await page
+    .getByRole("link", { name: `home/${name}` })
+    .first()
+    .click();
+  await shows(page, ".note", "does not exist");
+  await shows(page, "[aria-label=Requests] tbody tr", /DeleteObject.*boss.*127\.0\.0\.1.*204/);
+  await shows(page, "[aria-label=Requests] > small", "The record of a, b, c has");
 });
 
 browserTest("status names the console", async () => {

@@ -30,6 +30,7 @@ import { paxosMutants } from "./table/paxos.ts";
 import { receiptMutants } from "./table/receipts.ts";
 import { rehearseMutants } from "./table/rehearse.ts";
 import { relayMutants } from "./table/relay.ts";
+import { requestMutants } from "./table/requests.ts";
 import { s3Mutants } from "./table/s3.ts";
 import { accessMutants } from "./table/s3-access.ts";
 import { backgroundMutants } from "./table/s3-background.ts";
@@ -79,6 +80,7 @@ export const mutants: readonly Mutant[] = [
   ...s3ErasureMutants,
   ...feedMutants,
   ...watchMutants,
+  ...requestMutants,
   ...volumeMutants,
   ...volumeSyncMutants,
   ...snapshotMutants,

@@ -1,6 +1,7 @@
 /**
  * A line of the record in the two forms that MinIO's tools read: an audit entry and a trace entry.
  */
+import { escapeLine } from "../base/text.ts";
 import type { RequestLine } from "./line.ts";
 
 /** MinIO's trace type for a request of S3. */
@@ -38,19 +39,20 @@ export const minioAuditEntry = (line: RequestLine): object => ({
   error: errorOf(line),
 });
 
+/** Its texts are escaped, since `mc` prints them as they are. */
 export function minioTraceEntry(line: RequestLine): object {
-  const [time, path, dur] = [beginningOf(line), pathOf(line), nanosecondsOf(line)];
+  const [time, path, dur] = [beginningOf(line), escapeLine(pathOf(line)), nanosecondsOf(line)];
   const { bytesIn = 0, bytesOut = 0, method = "", client = "", agent } = line;
-  const headers = agent === undefined ? {} : { "User-Agent": [agent] };
+  const headers = agent === undefined ? {} : { "User-Agent": [escapeLine(agent)] };
   return {
     type: MINIO_S3_TRACE,
     nodename: line.node,
-    funcname: `s3.${line.operation}`,
+    funcname: `s3.${escapeLine(line.operation)}`,
     time,
     path,
     dur,
     bytes: bytesIn + bytesOut,
-    error: errorOf(line),
+    error: escapeLine(errorOf(line) ?? ""),
     http: {
       request: { time, proto: "HTTP/1.1", method, path, client, headers },
       response: {

@@ -68,7 +68,9 @@ describe.skipIf(!TOOLS.every((name) => Bun.which(name)))(`(needs ${TOOLS.join(",
     });
     await cluster.open();
     await must("s3", "bucket", "create", "docs");
-    app = JSON.parse(await must("s3", "key", "create", "--grant", "docs:rwld", "--name", "cleaner", "--json"));
+    app = JSON.parse(
+      await must("s3", "key", "create", "--grant", "docs:rwld", "--name", "cleaner", "--json"),
+    );
     await cluster.stopUp();
     for (const id of cluster.ids) {
       const path = cluster.path(id, "config.toml");
@@ -138,9 +140,10 @@ describe.skipIf(!TOOLS.every((name) => Bun.which(name)))(`(needs ${TOOLS.join(",
     const caller = `${CLIENT}  ${app.accessKey} (cleaner)`;
     expect(rows.map((row) => row.split("  ").slice(2, 8).join("  ")).sort()).toEqual(
       ["GetObject", "PutObject"].flatMap((operation) =>
-        cluster.ids.map((id) => `${caller}  ${operation}  docs/traced/${id}\\x1b[2J  200  5 B`),
+        cluster.ids.map((id) => `${caller}  ${operation}  docs/traced/${id}\\u001b[2J  200  5 B`),
       ),
     );
+    await eventually(ofMc, (text) => text.includes("c/docs/traced/c\\u001b[2J"));
     const entriesAt = (path: string) =>
       posts
         .filter((post) => post.path === path && post.text.includes("traced/"))
@@ -204,8 +207,8 @@ describe.skipIf(!TOOLS.every((name) => Bun.which(name)))(`(needs ${TOOLS.join(",
       "PUT /docs?lifecycle",
       `<LifecycleConfiguration>${rule}</LifecycleConfiguration>`,
     );
-    await must("s3", "gc");
-    await must("volume", "create", "db", "16M");
+    await must("s3", "gc", "--yes");
+    await must("volume", "create", "db", "--size", "16M");
     await must("kv", "put", "app/1", "one");
     await Bun.$`etcdctl --endpoints ${cluster.node("c").etcd} del --prefix app/`.quiet();
 

@@ -1,7 +1,9 @@
 /** What the gateway and the admin port tell the record, and who may read it. */
 import { expect, test } from "bun:test";
+import { timeIn } from "../../../src/cmd/requests/search.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { lineOfAccess } from "../../../src/engine/requests/access-lines.ts";
+import { BucketRequests } from "../../../src/engine/s3/api/buckets/metrics.ts";
 import { send } from "../../admin/in-process.ts";
 import { signRaw } from "../../s3/cluster.ts";
 import { Bench, statement } from "../../s3/identity/bench.ts";
@@ -255,4 +257,37 @@ test("the other ports' refusals and the changes of rights come from the log's li
   ).toMatchObject({
     ...{ kind: "admin", credential: "bob", detail: "key=ada change=updated policies=readwrite" },
   });
+});
+
+test("only so many buckets get series of their own, and a deleted one loses them", () => {
+  const [bench, counted] = [new Bench(), new BucketRequests()];
+  counted.count("docs", "GET", 503);
+  for (let at = 0; at < 600; at++) counted.count(`bucket-${at}`, "PUT", 200);
+  expect(counted.metrics(null)[0].samples.length).toBe(2 * 501);
+  const [requests, errors] = counted
+    .metrics(bench.table.deps)
+    .map(({ samples }) => samples.filter(({ value }) => value > 0));
+  expect(requests).toEqual([
+    { labels: { bucket: "docs", kind: "read" }, value: 1 },
+    { labels: { bucket: "(others)", kind: "write" }, value: 101 },
+  ]);
+  expect(errors).toEqual([{ labels: { bucket: "docs", status: "5xx" }, value: 1 }]);
+});
+
+test("--since and --until take an age or a time, and nothing that could mean either", () => {
+  const nowMs = Date.parse("2027-01-31T14:00Z");
+  const given = [
+    "2h",
+    "90 minutes ago",
+    "2027-01-31",
+    "2027-01-31 12:30",
+    "2027-01-31T12:30:05.250+01:00",
+  ];
+  expect(
+    given.map((text) => new Date(timeIn("since", text, nowMs)).toISOString().slice(11)),
+  ).toEqual([
+    ...["12:00:00.000Z", "12:30:00.000Z", "00:00:00.000Z", "12:30:00.000Z", "11:30:05.250Z"],
+  ]);
+  for (const text of ["2027", "1800000000", "31.01.2027", "2027-13-01", ""])
+    expect(() => timeIn("since", text, nowMs)).toThrow("expected an age");
 });

@@ -1,5 +1,7 @@
 /** The record keeps its lines within its bytes, and says which ones it lacks. */
 import { expect, test } from "bun:test";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import * as fc from "fast-check";
 import { matchesFilter, parseFilter } from "../../../src/engine/requests/filter.ts";
 import { missingTexts, reachText } from "../../../src/engine/requests/words.ts";
@@ -239,4 +241,22 @@ test("a very long text is cut, and an object's key never is", async () => {
   members.add("a", { bucket: "b".repeat(30_000), object: "k".repeat(1_024) });
   const [{ bucket, object }] = (await members.search()).lines;
   expect([bucket.length, object.length]).toEqual([1_024, 1_024]);
+});
+
+test("a record of format 1 is read whole", async () => {
+  const members = new Members(["a"]);
+  await members.of("a").close();
+  const [folder, { files }] = [
+    join(import.meta.dir, "../../../fixtures/formats/requests-v1"),
+    members.folders.get("a"),
+  ];
+  for (const name of readdirSync(folder)) files.set(name, readFileSync(join(folder, name)));
+  members.start("a");
+  const found = await members.search();
+  expect(found.lines.map(({ object }) => object)).toEqual([
+    "report.pdf",
+    ...Array.from({ length: 160 }, (_, at) => `k${159 - at}`),
+  ]);
+  expect(found.lines[0]).toMatchObject({ kind: "delete", credential: "ada", client: "192.0.2.7" });
+  expect(gapsOf(found)).toMatchObject([{ cause: "crash" }]);
 });

@@ -51,11 +51,10 @@ function Lines({ filter }: { filter: RequestFilter }): JSX.Element {
     if (!signal.aborted) setNodes(told);
     return { items, next };
   });
-  const isOfOneObject = filter.object !== undefined && filter.isPrefix !== true;
   const row = (line: RequestLine): JSX.Element => {
     const { bucket, object: key, bytesIn = 0, bytesOut = 0, durationMs } = line;
     const bytes = Math.max(bytesIn, line.status < 400 ? bytesOut : 0);
-    const place = bucket && key && !isOfOneObject ? { bucket, key } : undefined;
+    const place = bucket && key ? { bucket, key } : undefined;
     return (
       <tr>
         <th>

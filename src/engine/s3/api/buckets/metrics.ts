@@ -11,7 +11,7 @@ import { bucketRow, keyParts, prefixes, type Usage } from "../../metadata/schema
 import { countNextRows, INITIAL_USAGE, usageOf, usedBytesOf } from "../../metadata/usage.ts";
 import { findBucket } from "../call.ts";
 
-export const METERED_BUCKETS_MAX = 500;
+const METERED_BUCKETS_MAX = 500;
 /** The label of the requests for all further buckets. No bucket can have this name. */
 const OTHERS = "(others)";
 const STEP_PAUSE_MS = 5;
