@@ -171,7 +171,7 @@ test("the port wants a client certificate if the S3 port or the admin port does"
   const certificate = { mutual: {} };
   const isMutual = (port: string): boolean => {
     const ports = new ClientPorts(
-      { tls: { clientCaPorts: [port] } } as never,
+      { tls: { clientCaPorts: [port] }, proxies: [] } as never,
       {} as never,
       () => {},
     );

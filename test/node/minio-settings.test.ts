@@ -30,7 +30,7 @@ test("MinIO's variables name webhooks, and a bad one is refused without its valu
     ENABLE_OLD: "off",
   });
   expect(webhooksFromVariables(variables)).toEqual([
-    { name: "_", endpoint, authToken: "Basic eA==" },
+    { name: "_", endpoint, authToken: "Basic eA==", batchCount: 1 },
   ]);
   expect((await translated(variables)).warnings).toEqual([]);
   for (const ENDPOINT_A of [undefined, "file:///secret", "http://me:secret@app/"])
@@ -72,7 +72,9 @@ test("a variable that asks for protection, or has a wrong value, is refused by n
     MINIO_KMS_SECRET_KEY: "key:c2VjcmV0",
     MINIO_IDENTITY_LDAP_SERVER_ADDR: "ldap.test:636",
     MINIO_POLICY_PLUGIN_URL: "http://policy.test",
-    MINIO_AUDIT_WEBHOOK_ENABLE_ONE: "on",
+    MINIO_AUDIT_KAFKA_ENABLE_ONE: "on",
+    MINIO_AUDIT_WEBHOOK_CLIENT_CERT: "client.crt",
+    MINIO_AUDIT_WEBHOOK_ENABLE_ONE: "perhaps",
     MINIO_API_ROOT_ACCESS: "off",
     MINIO_WORM: "on",
     MINIO_SCHEME: "https",

@@ -58,11 +58,10 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   "Learn and look up": {
     tour: "Guided tours of the protocols: start here",
     repl: "Step a simulated cluster by hand",
-    explain: "Explain an error code",
   },
 };
 /** The commands whose names say what they do. They share one line. */
-const USUAL_COMMANDS = ["csi", "df", "whoami", "completion", "man", "version"];
+const USUAL_COMMANDS = ["csi", "df", "whoami", "explain", "completion", "man", "version"];
 
 export const EXIT_STATUS = [
   [0, "success"],

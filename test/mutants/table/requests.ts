@@ -21,7 +21,11 @@ export const requestMutants: readonly Mutant[] = [
     "true",
   ]),
   bug("key-sees-other-services", "lines", "a key needs", [
-    '{ ...asked.filter«, service: "s3"» }',
+    'filter: «{ ...asked.filter, service: "s3" }»',
+    "asked.filter",
+  ]),
+  bug("trace-outlives-right", "lines", "a trace ends", [
+    "«refreshCaller(call);»\n      admin.require",
     "",
   ]),
   bug("trace-needs-no-right", "lines", "a key needs", [

@@ -5,8 +5,9 @@ import { EngineError } from "../../../src/engine/base/errors.ts";
 import { lineOfAccess } from "../../../src/engine/requests/access-lines.ts";
 import { BucketRequests } from "../../../src/engine/s3/api/buckets/metrics.ts";
 import { send } from "../../admin/in-process.ts";
+import { until } from "../../cluster/eventually.ts";
 import { signRaw } from "../../s3/cluster.ts";
-import { Bench, statement } from "../../s3/identity/bench.ts";
+import { Bench, policy, statement } from "../../s3/identity/bench.ts";
 import { Members, MIB } from "./bench.ts";
 
 function recording(reads = false) {
@@ -186,6 +187,25 @@ test("a key needs admin:ServerTrace to search or follow, and then sees only S3",
   expect((await search(users.plain, {})).code).toBe("AccessDenied");
   expect(await bench.code(users.plain, "GET /minio/admin/v3/trace?s3=true")).toBe("AccessDenied");
   expect(members.of("a").wantsReads).toBe(false);
+});
+
+test("a trace ends with its right, and shows nothing that came after that", async () => {
+  const { bench, members } = recording();
+  const tracer = await bench.user("tracer", { Effect: "Allow", Action: "admin:ServerTrace" });
+  let shown = "";
+  bench.onAhead = (text) => {
+    shown += text;
+    if (shown.includes("later")) throw new Error("the trace has outlived its right");
+  };
+  const tracing = bench.request(tracer, "GET /minio/admin/v3/trace?s3=true&threshold=0s");
+  await until(() => shown !== "");
+  members.add("a", { bucket: "docs", object: "earlier" });
+  await until(() => shown.includes("/docs/earlier"));
+  await bench.declare({ policies: { tracer: policy(statement("Allow", "s3:*")) } });
+  members.add("a", { bucket: "docs", object: "later" });
+  await tracing;
+  await until(() => !members.of("a").wantsReads);
+  expect(shown).not.toContain("later");
 });
 
 test("the admin port's writes have lines, which show no secret of their bodies", async () => {

@@ -152,9 +152,9 @@ test("a bucket named minio keeps its objects, and swallows no command of mc", as
   expect(await bench.code(bench.root, GROUPS, { headers })).toBe("ok");
 });
 
-test("a route that Cairn lacks is explained, also the trace, whose answer mc drops", async () => {
+test("a route that Cairn lacks is explained", async () => {
   const bench = new Bench();
-  for (const route of ["trace", "log"])
+  for (const route of ["metrics", "log"])
     expect(await bench.send(bench.root, "GET", `${API}/${route}`)).toMatchObject({
       code: "NotImplemented",
       text: expect.stringContaining("This is Cairn."),

@@ -40,6 +40,8 @@ export class Bench {
   declaredIds: string[] = [];
   /** Runs before each commit, as another node's change might. */
   beforeCommit = (): void => {};
+  /** Gets each piece of an answer that is streamed. */
+  onAhead = (_text: string): void => {};
   readonly table = {
     deps: {
       self: "a",
@@ -164,6 +166,7 @@ export class Bench {
             Object.entries({ host, "content-length": String(body.length), ...headers }),
           ),
           isGone: () => false,
+          sendAhead: (_, text) => this.onAhead(text),
           read: () => immediateTask(() => pieces.pop() ?? null),
         },
         (why) => {

@@ -155,9 +155,12 @@ export function Requests(): JSX.Element {
     filter: {},
     number: 0,
   });
-  const submit = (event: JSX.TargetedSubmitEvent<HTMLFormElement>): void => {
+  const submit = (event: SubmitEvent): void => {
     event.preventDefault();
-    setSearch({ filter: filterIn(event.currentTarget), number: search.number + 1 });
+    setSearch({
+      filter: filterIn(event.currentTarget as HTMLFormElement),
+      number: search.number + 1,
+    });
   };
   return (
     <>

@@ -177,6 +177,10 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "chunk.declared-are": "A node lists the digests of the access that its settings name.",
   "chunk.room": "A node asks another how much room it has for chunks.",
   "chunk.room-is": "A node reports its room for chunks.",
+  "requests.search": "A node asks another for lines of its record of requests.",
+  "requests.follow":
+    "A node asks another for the requests that it has answered since the last question.",
+  "requests.told": "A node answers with lines about its requests.",
   "chunk.clock": "A node asks a voter for the time.",
   "chunk.clock-is": "A voter reports its time.",
 

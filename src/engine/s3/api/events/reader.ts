@@ -12,14 +12,19 @@ import { Permissions } from "../access/permissions.ts";
 import { refuseExpiredKey } from "../auth/caller.ts";
 import { findBucket, type S3Call } from "../call.ts";
 
+/** Gives the caller the rights that it has now. Throws if the client or the key is gone. */
+export function refreshCaller(call: S3Call): void {
+  call.checkIsWanted();
+  call.caller = { ...call.caller, key: call.currentKey() };
+}
+
 /** Looks up the caller's key and bucket again, and throws if the client, the key or the bucket is gone. */
 export function* refreshCall(call: S3Call): Task {
   yield* refuseExpiredKey(call);
   if (call.bucketName === "" || policyNeedsTime(call, call.bucketName))
     yield* fetchAgreedTime(call);
-  call.checkMayCommit();
   // Nothing is awaited from here to the next page, so that is no newer than these rights.
-  call.caller = { ...call.caller, key: call.currentKey() };
+  refreshCaller(call);
   call.read((rows) => {
     const bucket = findBucket(rows, call.bucketName);
     if (bucket?.id !== call.found?.id) throw new S3Error("NoSuchBucket");

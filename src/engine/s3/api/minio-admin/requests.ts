@@ -13,6 +13,7 @@ import { traceNewsText } from "../../../requests/words.ts";
 import { asS3Error, notImplemented } from "../../protocol/errors.ts";
 import { fetchAgreedTime } from "../access/context.ts";
 import { refuseExpiredKey } from "../auth/caller.ts";
+import { refreshCaller } from "../events/reader.ts";
 import { type AdminCall, type AdminOperation, invalidArgument } from "./admin-call.ts";
 
 function requestsFor(admin: AdminCall): RequestAccess {
@@ -60,8 +61,7 @@ function* trace(admin: AdminCall): Task {
       // The trace ends with its client, its key and its right.
       yield* refuseExpiredKey(call);
       if (call.caller.key?.identity?.needsTime) yield* fetchAgreedTime(call);
-      call.checkIsWanted();
-      call.caller = { ...call.caller, key: call.currentKey() };
+      refreshCaller(call);
       admin.require("admin:ServerTrace");
       const shown = lines.filter(({ status }) => !wantsErrors || outcomeOf(status) !== "ok");
       const entries = [

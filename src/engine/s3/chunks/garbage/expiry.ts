@@ -248,18 +248,18 @@ function dueDeletion(
   newer.noncurrentCount = hasNewer ? noncurrentCount + 1 : 0;
   newer.modifiedMs = modifiedMs;
   const ifStamp = head.stamp;
-  const dueBy = (rule: string | undefined, versionId: string | null): DueDeletion[] =>
-    rule === undefined ? [] : [{ deletion: { ...deletionOf(key, versionId), ifStamp }, rule }];
+  const dueBy = (rule: { id: string } | undefined, versionId: string | null): DueDeletion[] =>
+    rule ? [{ deletion: { ...deletionOf(key, versionId), ifStamp }, rule: rule.id }] : [];
   const expiry = expiryOf(rules, key, version);
-  const expiring = expiry !== null && expiry.atMs <= nowMs ? expiry.rule : undefined;
+  const expiring = expiry !== null && expiry.atMs <= nowMs ? { id: expiry.rule } : undefined;
   if (isLatest && !head.isMarker) return dueBy(expiring, null);
   if (isLatest) {
     const isAlone = rows.first(rowKeys.olderOf(bucket.id, key), nextRowKey(row.key)) === null;
-    const rule = expiring ?? matching.find(({ expiresMarkers }) => expiresMarkers === true)?.id;
+    const rule = expiring ?? matching.find(({ expiresMarkers }) => expiresMarkers === true);
     return isAlone ? dueBy(rule, versionIdOf(head)) : [];
   }
   const isOld = (rule: LifecycleRule): boolean =>
     oldExpiryMs(rule, replacedMs, noncurrentCount) <= nowMs;
   const isFree = blockingLock(version, { agreedMs: nowMs, bypasses: null }) === null;
-  return hasNewer && isFree ? dueBy(matching.find(isOld)?.id, versionIdOf(head)) : [];
+  return hasNewer && isFree ? dueBy(matching.find(isOld), versionIdOf(head)) : [];
 }
