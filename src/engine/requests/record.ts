@@ -3,7 +3,17 @@
  * keep are counted, and remembered as gaps, which every search of those times reports.
  */
 import { lenientText, utf8 } from "../base/bytes.ts";
-import { flag, list, oneOf, orNull, parseShaped, type ReceivedJson, uint } from "../base/shape.ts";
+import {
+  flag,
+  list,
+  oneOf,
+  optional,
+  orNull,
+  parseShaped,
+  type ReceivedJson,
+  text,
+  uint,
+} from "../base/shape.ts";
 import { type RecordClock, type RecordFiles, within } from "./deps.ts";
 import { overlapsTimes, type RequestFilter } from "./filter.ts";
 import { LINE_KINDS, type LineKind } from "./line.ts";
@@ -34,7 +44,9 @@ const STATE_FILE = "state.json";
 
 /** Lines that are missing between two times. After a crash or a damage, nobody knows how many. */
 const gapSchema = {
-  cause: oneOf("crash", "disk", "damage"),
+  cause: oneOf("crash", "disk", "damage", "removal"),
+  /** The member whose own record has left the cluster with it. */
+  removed: optional(text),
   fromMs: uint,
   toMs: uint,
   count: orNull(uint),
@@ -110,9 +122,19 @@ export class RequestRecord {
   }
 
   /** Adds the JSON of a line. */
-  add(kind: LineKind, text: string): void {
-    this.streams.get(kind)?.queue.push(text);
+  add(kind: LineKind, json: string): void {
+    this.streams.get(kind)?.queue.push(json);
     if (!this.isWriterRunning) void this.runWriter();
+  }
+
+  /** Remembers that the lines of another member can no longer be searched. */
+  noteRemoval(removed: string): void {
+    const toMs = this.clock.timeMs();
+    // The stored gaps must have been read first.
+    void this.flush().then(() => {
+      this.addGap({ cause: "removal", removed, fromMs: 0, toMs, count: null });
+      if (!this.isWriterRunning) void this.runWriter();
+    });
   }
 
   /** Writes what waits, and notes that nothing is missing at the end. A stalled disk does not hold it up. */

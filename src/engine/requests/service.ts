@@ -101,6 +101,10 @@ export class RequestService implements RequestSink {
     for (const webhook of webhooks) webhook.offer(line, json);
   }
 
+  noteRemoval(member: NodeId): void {
+    this.record.noteRemoval(member);
+  }
+
   search(request: SearchRequest): Promise<RequestPage> {
     return searchMembers({ links: this.links, clock: this.clock }, request);
   }

@@ -8,6 +8,8 @@ import type { RequestPage } from "./search.ts";
 import type { TraceNews } from "./trace.ts";
 
 const GAPS_NAMED_MAX = 3;
+/** Records that begin within this time count as equally old. */
+const SAME_START_MS = 600_000;
 const KIND_NAMES: Readonly<Record<LineKind, string>> = {
   admin: "administrators' changes",
   delete: "deletions",
@@ -56,14 +58,35 @@ export function reachText(nodes: RequestPage["nodes"], time: TimeText): string {
   );
   const names = [...new Set(kept.map(({ id }) => id))].join(", ");
   const lacksReads = latest.every(({ kind }) => kind !== "read");
-  return `The record of ${names} has ${spans.join("; ")}.${lacksReads ? " It has no reads." : ""}`;
+  const oldestMs = Math.min(...kept.map(({ sinceMs }) => sinceMs));
+  const hasOlder = latest.every(({ sinceMs }) => sinceMs - oldestMs > SAME_START_MS);
+  return [
+    `The record of ${names} has ${spans.join("; ")}.`,
+    ...(hasOlder ? [`On some nodes it goes back to ${time(oldestMs)}.`] : []),
+    ...(lacksReads ? ["It has no reads."] : []),
+  ].join(" ");
 }
 
 /** One sentence for each node that was not searched, and for the lines that the others lack. */
-export const missingTexts = (nodes: RequestPage["nodes"], time: TimeText): string[] =>
+export function missingTexts(nodes: RequestPage["nodes"], time: TimeText): string[] {
+  const gaps = nodes.flatMap(({ coverage }) => coverage?.gaps ?? []);
+  const removals = new Map(
+    gaps.flatMap(({ removed, toMs }) => (removed ? [[removed, toMs] as const] : [])),
+  );
+  return [
+    ...ownTexts(nodes, time),
+    ...Array.from(
+      removals,
+      ([id, timeMs]) => `${id} was removed at ${time(timeMs)}, and has taken its lines with it.`,
+    ),
+  ];
+}
+
+const ownTexts = (nodes: RequestPage["nodes"], time: TimeText): string[] =>
   nodes.flatMap(({ id, coverage, problem }) => {
     if (coverage === null) return `${id} was not searched: ${problem}.`;
-    const { kept, gaps, waitingCount } = coverage;
+    const { kept, waitingCount } = coverage;
+    const gaps = coverage.gaps.filter(({ removed }) => removed === undefined);
     if (kept.length === 0) return `${id} keeps no record, since its requests.bytesMax is 0.`;
     const earlier = gaps.length - GAPS_NAMED_MAX;
     return [
@@ -85,7 +108,9 @@ export const joinedNodes = (
     if (before?.coverage === null) return before;
     if (before === undefined || node.coverage === null) return node;
     const all = [...before.coverage.gaps, ...node.coverage.gaps];
-    const gaps = [...new Map(all.map((gap) => [`${gap.cause} ${gap.fromMs}`, gap])).values()];
+    const gaps = [
+      ...new Map(all.map((gap) => [`${gap.cause} ${gap.removed} ${gap.fromMs}`, gap])).values(),
+    ];
     return { ...node, coverage: { ...node.coverage, gaps } };
   });
 

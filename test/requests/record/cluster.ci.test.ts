@@ -235,7 +235,7 @@ describe.skipIf(!TOOLS.every((name) => Bun.which(name)))(`(needs ${TOOLS.join(",
     expect(await linesOf("docs/old/", "--kind", "delete")).toMatchObject([
       { object: "old/log", owner: "lifecycle", rule: 'the lifecycle rule "old logs"' },
     ]);
-    expect(await linesOf("--service", "volume")).toMatchObject([
+    expect(await linesOf("--service", "volume", "--object", "db")).toMatchObject([
       { operation: "POST /volumes", object: "db" },
     ]);
     expect(await linesOf("--service", "kv")).toMatchObject([

@@ -236,6 +236,24 @@ test("a member that is down, a damaged segment and a record that is off are name
   expect([off.folders.get("a").bytes, off.of("a").wantsReads]).toEqual([0, false]);
 });
 
+test("a removed member is named once, and a new one does not hide how far the others go back", async () => {
+  const members = new Members(["a", "b"]);
+  const beganMs = members.timeMs;
+  members.timeMs += 3_600_000;
+  for (const name of members.names) members.of(name).noteRemoval("c");
+  await members.search();
+  members.names.push("d");
+  members.start("d");
+  const { nodes } = await members.search();
+  expect(missingTexts(nodes, String)).toEqual([
+    `c was removed at ${members.timeMs}, and has taken its lines with it.`,
+  ]);
+  expect(reachText(nodes, String)).toContain(
+    `since ${members.timeMs}. On some nodes it goes back to ${beganMs}.`,
+  );
+  expect(gapsOf(await members.search({ sinceMs: members.timeMs + 1 }))).toEqual([]);
+});
+
 test("a very long text is cut, and an object's key never is", async () => {
   const members = new Members(["a"]);
   members.add("a", { bucket: "b".repeat(30_000), object: "k".repeat(1_024) });

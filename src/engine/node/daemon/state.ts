@@ -190,6 +190,8 @@ export class DaemonState {
     this.member?.replica.cutLinks(changed);
     for (const lanes of Object.values(this.member?.lanes ?? {})) lanes.relink(changed);
     this.s3.cutLinks(changed);
+    for (const id of changed)
+      if (!this.node.members.some(({ name }) => name === id)) this.requests.noteRemoval(id);
   }
 
   /** Moves volume ownership, the log's primary role and the leadership to other nodes. This node keeps serving. */
