@@ -88,7 +88,7 @@ export const envCommand = command({
   failingScript,
   summary: "Print a cluster's addresses and keys as exports for a shell",
   details:
-    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. An address that cannot be reached from here is left empty. aws then goes to the cluster and never to Amazon, also in releases that ignore AWS_ENDPOINT_URL. With a login or --tls auto, it also gives the authority to aws, boto3, mc, rclone, restic, etcdctl and curl, which go on trusting public servers, and the token to etcdctl. rclone gets the remote `cairn:`. NBD_TLS_DIR is for the `tls-certificates` of an NBD URI, and the `dir` of QEMU. The S3 key is the root key, so keep the output secret.',
+    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to s3.publicUrl, or else to a node whose clock is right. An address that cannot be reached from here is left empty. aws then goes to the cluster and never to Amazon, also in releases that ignore AWS_ENDPOINT_URL. With a login or --tls auto, it also gives the authority to aws, boto3, mc, rclone, restic, etcdctl and curl, which go on trusting public servers, and the token to etcdctl. rclone gets the remote `cairn:`. NBD_TLS_DIR is for the `tls-certificates` of an NBD URI, and the `dir` of QEMU. The S3 key is the root key, so keep the output secret.',
   args: [],
   options: [],
   errors: ["NOT_FOUND", "NOT_READY", "NOT_ALLOWED", "UNAVAILABLE"],
@@ -125,7 +125,7 @@ export const envCommand = command({
     const [log, nbd, s3, ...etcd] = await Promise.all([
       usable("LOG_URL", node.log ?? status.addresses.log),
       reachableNbd(),
-      usable("S3_ENDPOINT", other?.innerUrl ?? first.url),
+      first.publicUrl ?? usable("S3_ENDPOINT", other?.innerUrl ?? first.url),
       ...answers.map((each) => usable("ETCDCTL_ENDPOINTS", each.value?.addresses.etcd, each.node)),
     ]);
     const variables = clientVariables(

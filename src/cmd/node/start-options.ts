@@ -27,7 +27,7 @@ import { isRekorKind, logKindOption, logOriginOption } from "./log-kind-options.
 const text = <const Name extends string>(name: Name, value: string, description: string) =>
   ({ name, type: "string", value, description, hasVariable: true }) as const;
 
-const PORT_NAMES = [...NODE_PORT_NAMES, "console"] as const;
+const PORT_NAMES = [...NODE_PORT_NAMES, "console", "website"] as const;
 
 export const autoTlsOptions = [
   text(
@@ -89,6 +89,11 @@ export const startOptions = [
   text("tls-key", "FILE", "its private key"),
   text("tls-ca", "FILE", "the authorities of the other nodes' certificates"),
   text("tls-client-ca", "FILE", "the authorities whose client certificates are required"),
+  text(
+    "public-certs",
+    "DIR,…",
+    "folders with further certificates, for S3, the console and websites",
+  ),
   {
     name: "console",
     type: "flag",
@@ -96,6 +101,8 @@ export const startOptions = [
     description: "serve the console on port 7107 (default: with --single)",
   },
   text("s3-domain", "DOMAIN", "host names below this domain name a bucket"),
+  text("s3-public-url", "URL", "the S3 address for presigned URLs, `cairn env` and shared links"),
+  text("website-domain", "DOMAIN", "each website is also BUCKET.DOMAIN (default: localhost)"),
   text("s3-access-key", "ID", "an access key with all rights, which the node creates"),
   text("s3-access-key-file", "FILE", "the same from a file"),
   text("s3-secret-key-file", "FILE", "its secret"),
@@ -224,6 +231,14 @@ function changesOf(typed: Options, judgement: Judgement): Change[] {
     ["node", value("zone", String, "zone")],
     ["data", value("data-dirs", folders, "dirs", "useOwnDir")],
     ["s3", value("s3-domain", String, "domain")],
+    ["s3", value("s3-public-url", String, "publicUrl")],
+    ["s3", value("website-domain", String, "websiteDomain")],
+    // `portsOf` opens the port.
+    ["listen", givenIn(options, "website-port") === "" ? removalOf(["website"]) : {}],
+    [
+      "listen",
+      value("public-certs", (list) => names(list).map((dir) => resolve(dir)), "publicCerts"),
+    ],
     ["cluster", value("log-origin", String, "origin")],
     ["log", value("log-kind", (kind) => isRekorKind(kind) || undefined, "rekor")],
     ...tokenChangesOf(options, judgement),

@@ -14,6 +14,7 @@ import {
   holderText,
   reasonText,
   rowsOf,
+  siteText,
 } from "../../engine/s3/api/survey/answer.ts";
 import { command } from "../cli/spec.ts";
 import { accessOptions, escapeLine, openS3Client, S3_ERRORS, splitObjectPath } from "./address.ts";
@@ -85,8 +86,9 @@ export const s3Access = command({
     });
     const changes = changeSentences(answer.changes).map(({ text }) => text);
     if (changes.length === 0) changes.push("This policy changes nobody's access here.");
-    const lines = answer.places.flatMap(({ place, holders }) => [
+    const lines = answer.places.flatMap(({ place, holders, website }) => [
       place,
+      ...(website ? [`  What anyone can read is also a website: ${siteText(website)}`] : []),
       ...holders.flatMap(linesOf),
     ]);
     await ctx.answer(answer, (policy === undefined ? lines : changes).map(escapeLine).join("\n"));

@@ -111,7 +111,7 @@ export async function openPresigner(ctx: S3Context & Pick<Context, "logLine">): 
   const { cluster, timeoutMs, options } = ctx;
   if (directAccess(ctx) !== null) return openS3Client(ctx);
   const gateway = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
-  const usable = await gateway.usableUrl();
+  const usable = gateway.publicUrl ?? (await gateway.usableUrl());
   if (usable === null)
     ctx.logLine(`${gateway.innerUrl} cannot be reached from here; see --endpoint`);
   return new S3Client({ ...gateway, url: usable ?? gateway.innerUrl, ...givenKey() }, timeoutMs);

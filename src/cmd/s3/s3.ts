@@ -11,6 +11,7 @@ import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
 import { bucketCreate } from "./bucket/create.ts";
 import { bucketDelete } from "./bucket/delete.ts";
+import { bucketWebsite } from "./bucket/website.ts";
 import { bucketClass, s3Coding } from "./coding.ts";
 import { bucketExpire } from "./expire.ts";
 import { identityCommands } from "./identities.ts";
@@ -41,6 +42,7 @@ export const s3Commands: readonly CommandSpec[] = [
   bucketPolicy,
   bucketLifecycle,
   bucketCors,
+  bucketWebsite,
   bucketQuota,
   bucketClass,
   bucketAudit,

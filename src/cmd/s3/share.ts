@@ -66,7 +66,8 @@ const sharer = command({
       name: "endpoint",
       type: "string",
       value: "URL",
-      description: "the S3 address that they use, such as a proxy's (default: a node's)",
+      description:
+        "the S3 address that they use, such as a proxy's (default: s3.publicUrl, or a node's)",
     },
     nodeOption,
   ],
@@ -86,7 +87,7 @@ const sharer = command({
     const cluster = await discoverCluster(ctx.cluster);
     const gateway = await findGateway(cluster, node, ctx.timeoutMs);
     await new S3Client(gateway, ctx.timeoutMs).headersOf({ method: "HEAD", path: bucket });
-    const url = given ?? (await gateway.usableUrl()) ?? gateway.innerUrl;
+    const url = given ?? gateway.publicUrl ?? (await gateway.usableUrl()) ?? gateway.innerUrl;
     await cluster.trust.lookUpAuthority();
     const authority = (url.startsWith("https:") && (await cluster.trust.clientTls()).ca) || null;
     const grants = [grantOf(bucket, ctx)];

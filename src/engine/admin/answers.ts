@@ -176,6 +176,8 @@ export const nodeStatus = {
   damage: list({ part: openEnum<Damage["part"]>(), detail: text, repair: text, isRepairing: flag }),
   security: {
     certificateExpires: orNull(text),
+    /** The folders of `listen.publicCerts`, with the expiry of the certificate in use, and why the files are not. */
+    publicCerts: optional(list({ folder: text, expires: orNull(text), fault: orNull(text) })),
     listen: { s3: orNull(text) },
     oldTokens: texts,
     clientCaPorts: texts,

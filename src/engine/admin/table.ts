@@ -368,6 +368,7 @@ export const ROUTES = {
   "GET /s3/access": {
     answer: {
       url: orNull(text),
+      publicUrl: optional(text),
       accessKey: text,
       secretKey: text,
       region: text,

@@ -170,6 +170,7 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): RowMaskRule | null {
     case "accessKey":
     case "identity":
     case "preset":
+    case "siteHost":
     case "secret":
     case "tail":
     case "feed":

@@ -18,6 +18,8 @@ const S3_PORT_IN_STATUS = { security: { listen: { s3: orNull(text) } } };
 type Gateway = S3Access & {
   /** The address in the nodes' network. */
   readonly innerUrl: string;
+  /** The address that `s3.publicUrl` gives to other people. It is left out if a node was asked for by name. */
+  readonly publicUrl?: string | undefined;
   /** The address for other programs on this machine, or null if none is known to work. */
   usableUrl(): Promise<string | null>;
 };
@@ -46,7 +48,7 @@ export async function findGateway(
     return search;
   });
   if (last.gateway === null) throw last.error;
-  return last.gateway;
+  return node === undefined ? last.gateway : { ...last.gateway, publicUrl: undefined };
 }
 
 async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): Promise<Search> {

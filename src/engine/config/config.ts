@@ -27,7 +27,13 @@ import { DEFAULT_LAYOUT, PROCESS_LAYOUTS, type ProcessLayout } from "./process-l
 import { type PublishConfig, readPublishConfig } from "./publish-config.ts";
 import { readRunning } from "./running.ts";
 import { readS3Config, type S3Config } from "./s3-config.ts";
-import { type NodeTokens, readTls, readTokens, type TlsFiles } from "./security-config.ts";
+import {
+  type NodeTokens,
+  readPublicCerts,
+  readTls,
+  readTokens,
+  type TlsFiles,
+} from "./security-config.ts";
 import {
   choiceSchema,
   durationSchema,
@@ -95,7 +101,11 @@ export type NodeConfig = NodeTokens & {
     readonly peer: Endpoint;
     readonly admin: Endpoint;
     readonly log: Endpoint;
-  } & Readonly<Record<ServicePort | "console", Endpoint | null>>;
+  } & Readonly<Record<ServicePort | "console" | "website", Endpoint | null>>;
+  /** Whether the website port speaks plain HTTP, although the node has TLS. */
+  readonly websitePlain: boolean;
+  /** The folders with the certificates that clients get by asking for one of their names. */
+  readonly publicCerts: readonly string[];
   /** Whether NBD clients may connect without TLS. */
   readonly nbdAllowPlain: boolean;
   /** The further users of this machine who need no credentials, by name or ID. */
@@ -359,7 +369,16 @@ function readListen(
   tls: TlsFiles | null,
   dir: string,
 ): NodeTokens &
-  Pick<NodeConfig, "tokenFiles" | "listen" | "nbdAllowPlain" | "localUsers" | "etcdUrl"> {
+  Pick<
+    NodeConfig,
+    | "tokenFiles"
+    | "listen"
+    | "nbdAllowPlain"
+    | "localUsers"
+    | "etcdUrl"
+    | "websitePlain"
+    | "publicCerts"
+  > {
   const listen = {
     peer: section.take("peer", endpointSchema),
     admin: section.take("admin", endpointSchema),
@@ -368,8 +387,12 @@ function readListen(
     s3: section.maybe("s3", endpointSchema),
     etcd: section.maybe("etcd", endpointSchema),
     console: section.maybe("console", endpointSchema),
+    website: section.maybe("website", endpointSchema),
   };
-  if (listen.console !== null && listen.s3 === null) section.refuse("console", "needs listen.s3");
+  for (const port of ["console", "website"] as const)
+    if (listen[port] !== null && listen.s3 === null) section.refuse(port, "needs listen.s3");
+  const websitePlain = section.maybe("websitePlain", flagSchema) === true;
+  const publicCerts = readPublicCerts(section, tls, dir);
   const nbdAllowPlain = section.maybe("nbdAllowPlain", flagSchema) === true;
   // Without TLS, nbdAllowPlain has no other meaning than to admit anyone.
   const admitsAnyone =
@@ -398,7 +421,7 @@ function readListen(
       );
   }
   section.end();
-  return { listen, nbdAllowPlain, localUsers, etcdUrl, ...tokens };
+  return { listen, nbdAllowPlain, localUsers, etcdUrl, websitePlain, publicCerts, ...tokens };
 }
 
 function readMember(section: TomlSection): MemberConfig {

@@ -110,7 +110,7 @@ export function withRoles(text: string, name: string, roles: readonly Role[]): s
  */
 export function configTextFor(text: string, name: string): string {
   const own = sectionOf(text, name);
-  const othersKeys = [...SERVICE_PORTS, "etcdUrl", "console"];
+  const othersKeys = [...SERVICE_PORTS, "etcdUrl", "console", "website"];
   const address = (port: string): string =>
     own?.lines.find((line) => tomlKeyIn(line) === port) ?? "";
   let section: string | null = null;

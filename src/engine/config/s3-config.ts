@@ -4,6 +4,7 @@
  */
 
 import { memoryLimit } from "../os/memory-limit.ts";
+import { DEFAULT_SITE_NAMES } from "../s3/api/website/hosts.ts";
 import { DEFAULT_SETTINGS, type S3Settings } from "../s3/chunks/deps.ts";
 import { INLINE_BYTES_MAX } from "../s3/metadata/schema.ts";
 import {
@@ -12,6 +13,7 @@ import {
   flagSchema,
   integerSchema,
   sizeSchema,
+  type TomlSchema,
   type TomlSection,
   textSchema,
 } from "./toml-section.ts";
@@ -28,9 +30,23 @@ export const defaultTransitBytes = (memoryBytes: number): number =>
 export type S3Config = S3Settings & {
   readonly reads: "linearizable" | "local";
   readonly domain: string | null;
+  /** Each website is also `BUCKET.websiteDomain`. */
+  readonly websiteDomain: string;
+  /** The origin at which people outside the cluster reach S3, if it is not a node's own. */
+  readonly publicUrl: string | null;
   readonly signatureV2: boolean;
   /** The memory for the uploads and downloads of this node's clients. */
   readonly transitBytes: number;
+};
+
+const domainSchema = textSchema("a lower-case host name", /^[a-z0-9.-]{1,190}$/);
+/** A signature covers the path, so a proxy cannot put S3 below one. */
+const originSchema: TomlSchema<string> = {
+  what: "a URL such as https://s3.example.com, without a path",
+  parse: (value) =>
+    typeof value === "string" && /^https?:\/\/[\w.:[\]-]{1,260}\/?$/.test(value)
+      ? (URL.parse(value)?.origin ?? null)
+      : null,
 };
 
 export function readS3Config(section: TomlSection): S3Config {
@@ -40,7 +56,9 @@ export function readS3Config(section: TomlSection): S3Config {
     blockBytes: DEFAULT_SETTINGS.blockBytes,
     gateway: section.takeOr("gateway", choiceSchema("all", "slaves-only"), "all"),
     reads: section.takeOr("reads", choiceSchema("linearizable", "local"), "linearizable"),
-    domain: section.maybe("domain", textSchema("a lower-case host name", /^[a-z0-9.-]{1,190}$/)),
+    domain: section.maybe("domain", domainSchema),
+    websiteDomain: section.takeOr("websiteDomain", domainSchema, DEFAULT_SITE_NAMES.domain),
+    publicUrl: section.maybe("publicUrl", originSchema),
     signatureV2: section.takeOr("signatureV2", flagSchema, true),
     inlineBytes: section.takeOr(
       "inlineBytes",

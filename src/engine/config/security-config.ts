@@ -244,6 +244,22 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
   return { auto, cert, key, ca, ...client, ...trust };
 }
 
+const PUBLIC_CERTS_MAX = 32;
+
+/** Reads `listen.publicCerts`, as absolute paths. */
+export function readPublicCerts(listen: TomlSection, tls: TlsFiles | null, dir: string): string[] {
+  const folderSchema = textSchema("the path of a folder", /^\P{Cc}{1,4096}$/u);
+  const folders = listen.maybe("publicCerts", listSchema(folderSchema)) ?? [];
+  if (folders.length > 0 && tls === null)
+    listen.refuse("publicCerts", "needs a certificate of the node's own too (--tls auto)");
+  if (folders.length > PUBLIC_CERTS_MAX)
+    listen.refuse(
+      "publicCerts",
+      `has ${folders.length} folders, expected up to ${PUBLIC_CERTS_MAX}`,
+    );
+  return folders.map((folder) => resolve(dir, folder));
+}
+
 /** The URL of an HTTP port of any member. A cluster uses TLS on all nodes or on none. */
 export const urlOf = (node: { readonly tls: object | null }, at: Endpoint): string =>
   `${node.tls === null ? "http" : "https"}://${endpointText(at)}`;

@@ -204,6 +204,7 @@ export function checkOpenPorts({ nodes, health }: Survey): CheckFinding[] {
       clientCaPorts = [],
       oldTokens = [],
       authority,
+      publicCerts = [],
     } = status?.security ?? {};
     const open = facts?.openPorts.filter(({ name }) => !clientCaPorts.includes(name)) ?? [];
     const found = open.flatMap(({ name, address }) =>
@@ -237,6 +238,16 @@ export function checkOpenPorts({ nodes, health }: Survey): CheckFinding[] {
         gist: `the certificate of node ${node} expires soon`,
         fix: "renew it, and the node takes up the new files by itself",
       });
+    for (const { folder, expires, fault } of publicCerts) {
+      const isDue = Date.parse(expires ?? "") - Date.parse(health.overview.time) < CERT_RENEW_MS;
+      if (fault === null && !isDue) continue;
+      found.push({
+        node,
+        problem: fault ?? `its public certificate in ${folder} is valid only until ${expires}`,
+        gist: `a public certificate of node ${node} ${fault === null ? "needs renewing" : "cannot be used"}`,
+        fix: "put a valid certificate and its key there, and the node takes them up by itself",
+      });
+    }
     return found;
   });
 }

@@ -5,15 +5,18 @@
 
 import { EngineError } from "../../base/errors.ts";
 import { requestCluster } from "../../client/ask-in-turn.ts";
+import { HttpRefusal } from "../../client/retry.ts";
 import type { S3ClientRequest } from "../../client/s3.ts";
 import { UNFINISHED_TAG } from "../../health/unfinished.ts";
 import { UNKNOWN_KEYS_HEADER } from "../../s3/api/access/policy-operations.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PUBLIC_OBJECTS_HEADER } from "../../s3/api/buckets/bucket.ts";
+import { jsonToXml } from "../../s3/api/buckets/setting-json.ts";
 import { SETTING_OPERATIONS } from "../../s3/api/buckets/setting-operations.ts";
 import { configurationXml } from "../../s3/api/lock/operations.ts";
 import { type RetentionRule, rowKeys } from "../../s3/metadata/schema.ts";
 import { usageOf } from "../../s3/metadata/usage.ts";
+import { websiteOf } from "../../s3/metadata/website.ts";
 import {
   ACLS_ON,
   asksForAcls,
@@ -28,8 +31,10 @@ import type { GatewayFailover } from "./any-gateway.ts";
 import type { SavedBucket } from "./saved-bucket.ts";
 import type { RestoreDestination } from "./volume.ts";
 
-/** The settings that are copied as their documents. A restore may have to narrow the other two. */
-const COPIED_SETTINGS = ORDERED_SETTINGS.filter((name) => name !== "acl" && name !== "policy");
+/** The settings that are copied as their documents. A restore may have to narrow the others. */
+const COPIED_SETTINGS = ORDERED_SETTINGS.filter(
+  (name) => name !== "acl" && name !== "policy" && name !== "website",
+);
 const PRIVATE = element(
   "PublicAccessBlockConfiguration",
   leaf("IgnorePublicAcls", true),
@@ -167,8 +172,31 @@ export async function restoreBucketSettings(
     if (unknown !== undefined)
       copy.logLine(`the policy of ${name} names access keys that this cluster lacks: ${unknown}`);
   }
+  await restoreWebsite({ bucket, read }, copy);
   // The public access block is restored last, because it has kept the bucket private until now.
   await restore("publicAccessBlock");
+}
+
+/** Restores the website. Its hosts stay behind if the bucket has a new name, or if they cannot be had. */
+async function restoreWebsite(
+  { bucket, read }: Pick<SavedBucket, "bucket" | "read">,
+  copy: RestoredBucket,
+): Promise<void> {
+  const saved = read((rows) => websiteOf(rows, bucket.id));
+  if (saved === null) return;
+  const { Hosts, ...pages } = saved;
+  const send = (website: object, lacking: string): Promise<boolean> =>
+    put(copy, "website", { body: jsonToXml("WebsiteConfiguration", website) }).then(
+      () => true,
+      (error: unknown) => {
+        if (!(error instanceof HttpRefusal) || ![400, 409].includes(error.answer.status))
+          throw error;
+        copy.logLine(`${copy.name} is restored without ${lacking}: ${error.message}`);
+        return false;
+      },
+    );
+  if ((await send(pages, "its website")) && Hosts !== undefined && copy.keepsAccess)
+    await send(saved, `the hosts of its website (${Hosts.join(", ")})`);
 }
 
 type Statement = { readonly Effect: string } & Partial<

@@ -14,6 +14,7 @@ import {
   type SettingName,
   settingRow,
 } from "../../s3/metadata/schema.ts";
+import { moveClaims, websiteOf } from "../../s3/metadata/website.ts";
 import { parsePolicy } from "../../s3/policy/policy.ts";
 import {
   ACLS_OFF,
@@ -49,7 +50,7 @@ const bucketsNamed = (name: string, ...sides: readonly S3Rows[]): (Bucket | null
 export const settleAclsOf = (rows: S3Rows, { config }: Manifest): string[] =>
   settleSavedAcls(rows, Object.keys(receiptKeysIn(config)).length > 1);
 
-/** Narrows a bucket's policy, its ACL and the settings that block public access. */
+/** Narrows a bucket's policy, its ACL, its website and the settings that block public access. */
 export function closeSettings(
   rows: S3Rows,
   name: string,
@@ -81,6 +82,11 @@ export function closeSettings(
     rows.put(rowKeys.bucket(name), bucketRow.encode(bucket));
     set("acl", acl);
     say(`is less public, with the ACL ${acl}`);
+  }
+
+  if (websiteOf(rows, own.id) !== null && websiteOf(later.rows, then.id) === null) {
+    set("website", moveClaims(rows, { name, id: own.id }, null));
+    say("lost its website");
   }
 
   const ownBlocks = accessBlocksOf(rows, own) ?? [];

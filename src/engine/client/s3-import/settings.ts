@@ -22,7 +22,6 @@ export const SETTING_NAMES = [
   ...IMPORTED.map(({ resource }) => resource),
   "notification",
   "replication",
-  "website",
   "logging",
 ] as const;
 export type SettingName = (typeof SETTING_NAMES)[number];
@@ -83,6 +82,8 @@ export function adaptSettings(
   if (settings.encryption !== undefined) wanted.encryption = OWN_ENCRYPTION;
   if (settings.encryption?.includes("aws:kms"))
     notes.push("its default encryption uses a key of Cairn instead of the KMS");
+  if (settings.website !== undefined && settings.policy === undefined)
+    notes.push("its website serves only public objects; `cairn s3 bucket public` publishes them");
   if (!isMinio || settings.policy === undefined) return { wanted, notes };
   // MinIO asks a bucket's policy only about anonymous requests. Cairn would grant a named key its rights.
   const policy = JSON.parse(settings.policy);
@@ -128,12 +129,18 @@ export function strictestOf(
 export const settingStateOf = (name: SettingName, text: string | undefined): string =>
   stateDigestOf(meaningOf(name, text));
 
-export const changedSettings = (wanted: BucketSettings, present: BucketSettings): SettingName[] =>
-  SETTING_NAMES.filter(
+export function changedSettings(wanted: BucketSettings, present: BucketSettings): SettingName[] {
+  // A website's document without hosts keeps those that it was given in Cairn.
+  const compared = (name: SettingName): string | undefined =>
+    name === "website" && wanted.website?.includes("<Hosts>") === false
+      ? present.website?.replace(/<Hosts>.*<\/Hosts>/, "")
+      : present[name];
+  return SETTING_NAMES.filter(
     (name) =>
       (wanted[name] !== undefined || DROPPED.includes(name)) &&
-      meaningOf(name, wanted[name]) !== meaningOf(name, present[name]),
+      meaningOf(name, wanted[name]) !== meaningOf(name, compared(name)),
   );
+}
 
 /** A text that is equal for the documents of two stores if they mean the same, or null for an empty one. */
 function meaningOf(name: SettingName, text: string | undefined): string | null {

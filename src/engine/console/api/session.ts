@@ -329,8 +329,8 @@ export const nullIfNotFound = (error: unknown): Promise<null> =>
 export const putSetting = (bucket: string, name: string, body = ""): Promise<unknown> =>
   callS3({ method: "PUT", path: bucket, query: { [name]: "" }, body });
 
-export const presignedLink = (ask: UnsignedRequest, lastsS = 3_600): string =>
-  signedUrl(requireSession(), ask, nowMs(), lastsS);
+export const presignedLink = (ask: UnsignedRequest, lastsS = 3_600, origin?: string): string =>
+  signedUrl(requireSession(), ask, nowMs(), lastsS, origin);
 
 /** The folder in which the key starts, if its grants and policies name only one. */
 function onlyFolder(): Folder | undefined {

@@ -46,8 +46,13 @@ function hmac(key: Uint8Array, text: string): Uint8Array {
 
 const scopeOf = (time: string): string => `${time.slice(0, 8)}/${REGION}/s3/aws4_request`;
 
-function signatureOf({ secretKey }: S3Credentials, ask: UnsignedRequest, time: string): string {
-  const headers = new Map(Object.entries({ ...ask.headers, host: SIGNED_HOST }));
+function signatureOf(
+  { secretKey }: S3Credentials,
+  ask: UnsignedRequest,
+  time: string,
+  host = SIGNED_HOST,
+): string {
+  const headers = new Map(Object.entries({ ...ask.headers, host }));
   const canonical = canonicalRequest({
     method: ask.method ?? "GET",
     path: encodePath(`/${ask.path}`),
@@ -61,9 +66,11 @@ function signatureOf({ secretKey }: S3Credentials, ask: UnsignedRequest, time: s
   return hex(hmac(key, [ALGORITHM, time, scope, hex(sha256(utf8(canonical)))].join("\n")));
 }
 
-export function urlOf({ path, query = {} }: UnsignedRequest): string {
-  const parameters = Object.entries(query).map((pair) => `&${pair.map(uriEncode).join("=")}`);
-  return `s3?path=${encodePath(`/${path}`)}${parameters.join("")}`;
+/** The URL of a request on the console's port, or at the S3 address `origin`. */
+export function urlOf({ path, query = {} }: UnsignedRequest, origin?: string): string {
+  const parameters = Object.entries(query).map((pair) => pair.map(uriEncode).join("="));
+  if (origin !== undefined) return `${origin}/${encodePath(path)}?${parameters.join("&")}`;
+  return [`s3?path=${encodePath(`/${path}`)}`, ...parameters].join("&");
 }
 
 export function signedHeaders(keys: SigningKeys, ask: UnsignedRequest, nowMs: number): StringMap {
@@ -88,6 +95,7 @@ export function signedUrl(
   ask: UnsignedRequest,
   nowMs: number,
   lastsS: number,
+  origin?: string,
 ): string {
   const time = amzTime(nowMs);
   const query = {
@@ -99,5 +107,6 @@ export function signedUrl(
     ...(keys.sessionToken && { "X-Amz-Security-Token": keys.sessionToken }),
     "X-Amz-SignedHeaders": "host",
   };
-  return `${urlOf({ ...ask, query })}&X-Amz-Signature=${signatureOf(keys, { ...ask, query }, time)}`;
+  const signature = signatureOf(keys, { ...ask, query }, time, origin && new URL(origin).host);
+  return `${urlOf({ ...ask, query }, origin)}&X-Amz-Signature=${signature}`;
 }

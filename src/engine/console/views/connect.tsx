@@ -31,8 +31,9 @@ export function Connect(): JSX.Element {
   return (
     <Section title="Connect a client">
       <p>
-        Any S3 client works, with path-style addressing and any region. This is the node's own S3
-        address. Behind a proxy or a published port, use that address instead.
+        Any S3 client works, with path-style addressing and any region. Unless s3.publicUrl is set,
+        this is the node's own S3 address. Behind a proxy or a published port, use that address
+        instead.
       </p>
       {expiresMs && (
         <p class="note">

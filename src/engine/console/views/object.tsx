@@ -204,9 +204,12 @@ function Preview({ ask, head }: Shown): JSX.Element {
 function Share({ ask }: Pick<Shown, "ask">): JSX.Element {
   const [lastsS, setLastsS] = useState(86_400);
   const link = useLoad(async () => {
-    await fetchAbout();
+    const { s3, isS3Public } = await fetchAbout();
+    // In a path, a browser would resolve the names `.` and `..`.
+    const origin = isS3Public && s3 && !/\/\.\.?(\/|$)/.test(ask.path) ? s3 : undefined;
     return {
-      url: new URL(presignedLink(ask, lastsS), location.href).href,
+      isAtConsole: origin === undefined,
+      url: new URL(presignedLink(ask, lastsS, origin), location.href).href,
       endMs: Math.min(nowMs() + lastsS * 1_000, requireSession().expiresMs ?? Infinity),
     };
   }, lastsS);
@@ -235,11 +238,12 @@ function Share({ ask }: Pick<Shown, "ask">): JSX.Element {
           </>
         )}
       </Await>
-      {/^(localhost$|127\.|\[::1\])/.test(location.hostname) && (
-        <p class="note warn">
-          You opened the console at {location.hostname}, so the link works only on this machine.
-        </p>
-      )}
+      {link.value?.isAtConsole !== false &&
+        /^(localhost$|127\.|\[::1\])/.test(location.hostname) && (
+          <p class="note warn">
+            You opened the console at {location.hostname}, so the link works only on this machine.
+          </p>
+        )}
     </Dialog>
   );
 }

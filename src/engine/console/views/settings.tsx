@@ -31,6 +31,7 @@ import { AccessPanel, Effects, useAccess } from "./access.tsx";
 import { totalText, useTotals } from "./buckets.tsx";
 import { auditVariableOf, fetchAudit, trustWords } from "./history.tsx";
 import { RULE_KINDS, Rules } from "./rules.tsx";
+import { WebsiteSection } from "./website.tsx";
 
 type Props = { readonly bucket: string };
 
@@ -50,6 +51,7 @@ export function BucketSettingsView({ bucket }: Props): JSX.Element {
             <Rules key={kind.name} bucket={bucket} kind={kind} />
           ))}
           <Versioning bucket={bucket} />
+          <WebsiteSection bucket={bucket} />
         </div>
         <div class="stack">
           <BucketAccess bucket={bucket} />

@@ -6,8 +6,10 @@ import { utf8 } from "../../base/bytes.ts";
 /** The response to the web console's `GET /about`, which needs no credentials. */
 export type ConsoleInfo = {
   readonly timeMs: number;
-  /** The URL of the node's S3 port. */
+  /** The URL of the node's S3 port, or `s3.publicUrl`. */
   readonly s3: string | null;
+  /** Whether that URL is `s3.publicUrl`, which shared links then use. */
+  readonly isS3Public?: true;
   /** The log's verifier key, which is public. */
   readonly vkey: string;
   readonly hasAdminToken: boolean;

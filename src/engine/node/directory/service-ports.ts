@@ -65,7 +65,7 @@ export async function takenServicePorts(nodeDir: string): Promise<number[]> {
   for (const { dir } of (await readCluster(dirname(nodeDir)))?.nodes ?? []) {
     if (!existsSync(join(dir, CONFIG_FILE))) continue;
     const node = await loadNode(dir).catch(() => null); // a broken folder is reported when it starts
-    for (const service of [...SERVICE_PORTS, "console"] as const)
+    for (const service of [...SERVICE_PORTS, "console", "website"] as const)
       ports.push(node?.listen[service]?.port ?? 0);
   }
   return ports;

@@ -16,7 +16,18 @@ const CLIENT_USAGE = "1.3.6.1.5.5.7.3.2";
 
 type Chain = readonly [X509Certificate, ...X509Certificate[]];
 /** PEM texts: the chain, starting with the holder's own certificate, and the private key. */
-export type Pem = { readonly cert: string; readonly key: string };
+export type Pem = {
+  readonly cert: string;
+  readonly key: string;
+  readonly byName?: CertificatesByName;
+};
+
+/** The certificates that a client gets in place of the node's own, by asking for one of their names. */
+export type CertificatesByName = {
+  /** The names by which the cluster knows this node. Their clients may trust only its authority. */
+  readonly ownNames: readonly string[];
+  readonly others: readonly (Pem & { readonly names: readonly string[] })[];
+};
 
 export type Certificate = {
   /** The certificate chain and key, as options for a TLS server. */
@@ -35,8 +46,12 @@ export type Certificate = {
 
 /** Loads the TLS certificate and key. Throws BAD_CONFIG, whose message never quotes a file's contents. */
 export async function readCertificate(files: TlsFiles): Promise<Certificate> {
-  const { pem, chain } = await readPair(files, "cert", "key");
-  const client = await readPair(files, "clientCert", "clientKey");
+  const fileOf = (name: "cert" | "key" | "clientCert" | "clientKey"): PemFile => [
+    `tls.${name}`,
+    files[name],
+  ];
+  const { pem, chain } = await readPair(fileOf("cert"), fileOf("key"));
+  const client = await readPair(fileOf("clientCert"), fileOf("clientKey"));
   const [ca, clientCa] = [await readCa(files, "ca"), await readCa(files, "clientCa")];
   const [leaf] = chain;
   const path = pathOf(chain, ca ?? []);
@@ -113,12 +128,14 @@ export const isSigned = (chain: Chain, authorities: readonly X509Certificate[]):
     (each) => isAmong(each, authorities) || authorities.some((by) => isIssuedBy(each, by)),
   );
 
-async function readPair(
-  files: TlsFiles,
-  certName: "cert" | "clientCert",
-  keyName: "key" | "clientKey",
+/** A file, with the words by which a message names it. */
+type PemFile = readonly [setting: string, path: string];
+
+/** Reads a chain and its key. Throws BAD_CONFIG. */
+export async function readPair(
+  [certName, certPath]: PemFile,
+  [keyName, keyPath]: PemFile,
 ): Promise<{ pem: Pem; chain: Chain }> {
-  const [certPath, keyPath] = [files[certName], files[keyName]];
   const [cert, chain] = await readPem(certName, certPath, (text): Chain => {
     const [, ...rest] = certificatesOf(text);
     return [new X509Certificate(text), ...rest.map((der) => new X509Certificate(der))];
@@ -127,12 +144,12 @@ async function readPair(
   if (!chain[0].checkPrivateKey(secret))
     throw new EngineError(
       "BAD_CONFIG",
-      `tls.${keyName} ${keyPath} is not the key of the first certificate in tls.${certName} ${certPath}`,
+      `${keyName} ${keyPath} is not the key of the first certificate in ${certName} ${certPath}`,
     );
   try {
     createSecureContext({ cert, key });
   } catch (cause) {
-    const text = `tls.${certName} ${certPath} cannot be used: ${cause}`;
+    const text = `${certName} ${certPath} cannot be used: ${cause}`;
     throw new EngineError("BAD_CONFIG", text, { cause });
   }
   return { pem: { cert, key }, chain };
@@ -141,7 +158,9 @@ async function readPair(
 /** The file of `tls.clientCa`, or null if there is none or it is unusable at the moment. */
 export async function clientCaText(files: TlsFiles | null): Promise<string | null> {
   if (files?.clientCa == null) return null;
-  return await readPem("clientCa", files.clientCa, (text) => parseCaBundle(text, "client")).then(
+  return await readPem("tls.clientCa", files.clientCa, (text) =>
+    parseCaBundle(text, "client"),
+  ).then(
     ([text]) => text,
     () => null,
   );
@@ -149,16 +168,18 @@ export async function clientCaText(files: TlsFiles | null): Promise<string | nul
 
 async function readCa(files: TlsFiles, name: "ca" | "clientCa"): Promise<X509Certificate[] | null> {
   const [path, side] = [files[name], name === "ca" ? "server" : "client"] as const;
-  return path === null ? null : (await readPem(name, path, (text) => parseCaBundle(text, side)))[1];
+  return path === null
+    ? null
+    : (await readPem(`tls.${name}`, path, (text) => parseCaBundle(text, side)))[1];
 }
 
 async function readPem<T>(
-  setting: Exclude<keyof TlsFiles, "auto">,
+  setting: string,
   path: string,
   parse: (text: string) => T,
 ): Promise<[text: string, parsed: T]> {
   const refusal = (why: string, cause: unknown): EngineError =>
-    new EngineError("BAD_CONFIG", `tls.${setting} ${path} ${why}`, { cause });
+    new EngineError("BAD_CONFIG", `${setting} ${path} ${why}`, { cause });
   const text = await readText(path, PEM_LIMIT).catch((cause: Error) => {
     throw refusal(`cannot be read: ${cause.message}`, cause);
   });

@@ -27,6 +27,7 @@ import { PeriodicJobs } from "../daemon/chores.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { CertificateIssuer } from "../tls/issuer.ts";
 import { type Certificate, certificateFaults, readCertificate } from "./certificate.ts";
+import { PublicCertificates } from "./public-certificates.ts";
 import { RequestTimes } from "./request-times.ts";
 import { type AcceptPolicy, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 import { type ClientTrust, logRefusedCertificates, trustClients } from "./tls-sessions.ts";
@@ -50,6 +51,7 @@ export class ClientPorts {
   private readonly node: NodeSettings;
   private readonly events: EventLog;
   private readonly descriptors: ClientDescriptors;
+  private readonly publicCertificates: PublicCertificates;
   private localUsers: LocalUsers = [];
   private certificate: Certificate | null = null;
   /** Tells each thread with connections of clients about their reloaded authorities. */
@@ -60,6 +62,7 @@ export class ClientPorts {
   constructor(node: NodeSettings, events: EventLog, mark: (name: string) => void) {
     this.node = node;
     this.events = events;
+    this.publicCertificates = new PublicCertificates(node, events);
     this.descriptors = new ClientDescriptors((port) => mark(`clients.refused.${port}`));
   }
 
@@ -76,6 +79,7 @@ export class ClientPorts {
     const issued = tls?.auto ? [tls.cert, tls.ca] : [];
     const files = tls && [tls.cert, tls.key, tls.ca, tls.clientCert, tls.clientKey, tls.clientCa];
     const watched = (files ?? []).flatMap((each) => (issued.includes(each) ? null : each) ?? []);
+    watched.push(...this.publicCertificates.paths());
     const unwatch = watched.length === 0 ? null : await watchFiles(() => watched, reload);
     const close = (): void => {
       process.off("SIGHUP", reload);
@@ -110,11 +114,14 @@ export class ClientPorts {
     this.trustListeners.push(listener);
   }
 
-  entrance(port: ClientPort): AcceptPolicy {
+  entrance(port: ClientPort, isForPublic = port === "s3"): AcceptPolicy {
     const isMutual = this.node.tls?.clientCaPorts.includes(port) === true;
     return {
       slots: this.descriptors.of(port),
-      certificate: () => (isMutual ? this.certificate?.mutual : null) ?? this.certificate,
+      certificate: () => {
+        const own = (isMutual ? this.certificate?.mutual : null) ?? this.certificate;
+        return isForPublic ? this.publicCertificates.beside(own) : own;
+      },
       // A client certificate is a credential, whoever shows it.
       strangerAt: (socket) =>
         isMutual ? null : strangerOf(userAtOtherEnd(socket), this.localUsers),
@@ -126,7 +133,16 @@ export class ClientPorts {
   /** The console port's accept policy. It requires a client certificate if the S3 or the admin port does. */
   consoleEntrance(): AcceptPolicy {
     const guarded = this.node.tls?.clientCaPorts.includes("admin") === true ? "admin" : "s3";
-    return { ...this.entrance(guarded), slots: this.descriptors.of("s3") };
+    return { ...this.entrance(guarded, true), slots: this.descriptors.of("s3") };
+  }
+
+  /** The website port's accept policy. It asks for no client certificate, since a site takes no credentials. */
+  websiteEntrance(): AcceptPolicy {
+    return {
+      slots: this.descriptors.of("s3"),
+      certificate: () =>
+        this.node.websitePlain ? null : this.publicCertificates.beside(this.certificate),
+    };
   }
 
   listen(
@@ -160,6 +176,7 @@ export class ClientPorts {
     const security = {
       tls: tls !== null,
       certificateExpires: this.certificate?.expires.toISOString() ?? null,
+      publicCerts: this.publicCertificates.status(),
       adminToken: adminToken !== null,
       readToken: readToken !== null,
       logToken: logToken !== null,
@@ -215,6 +232,7 @@ export class ClientPorts {
   private async load(): Promise<void> {
     const { tls } = this.node;
     if (tls === null) return;
+    await this.publicCertificates.load();
     const [old, next] = [this.certificate, await readCertificate(tls)];
     const faults = certificateFaults(next, certifiedHosts(this.node));
     if (old !== null && old.expires > new Date()) this.mustAddNoFault(next, this.node);

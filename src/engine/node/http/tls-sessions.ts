@@ -3,13 +3,18 @@
  * lost its authority (docs/reference/access.md). Each thread has its own connections.
  */
 import { X509Certificate } from "node:crypto";
+import { createSecureContext, type SecureContextOptions } from "node:tls";
 import type { LogAccess } from "../../http/access.ts";
-import { type Certificate, isSigned } from "./certificate.ts";
+import { type Certificate, type CertificatesByName, isSigned } from "./certificate.ts";
 
 type Session = Pick<Bun.Socket<unknown>, "getPeerCertificate" | "terminate">;
 type PeerCertificate = { readonly raw?: Uint8Array; readonly issuerCertificate?: PeerCertificate };
 
 const CHAIN_LENGTH_MAX = 8;
+const CONTEXTS_MAX = 256;
+
+/** The contexts of the public certificates, by their text and that of the clients' authorities. */
+const contexts = new Map<string, unknown>();
 
 /** The open connections on which the client must show a certificate. */
 const sessions = new Set<Session>();
@@ -32,7 +37,8 @@ export function startTls<Data, Binary extends Bun.BinaryType>(
   given: Bun.SocketHandler<Data | null, Binary>,
 ): [raw: Bun.Socket<Data | null>, secure: Bun.Socket<Data | null>] {
   const isMutual = "requestCert" in pem;
-  const tls: Bun.TLSOptions = { ...pem };
+  const { byName, ...own } = pem;
+  const tls: Bun.TLSOptions = own;
   if (isMutual && currentCa !== null) tls.ca = currentCa;
   const handlers: typeof given = {
     ...given,
@@ -50,12 +56,32 @@ export function startTls<Data, Binary extends Bun.BinaryType>(
       logAccess?.("access refused", { ...from, reason });
     };
   }
+  // The runtime's types lack this handler, which its own `node:tls` uses for `SNICallback`.
+  if (byName !== undefined)
+    Object.assign(handlers, {
+      serverName: (_: unknown, name: string) => contextFor(name, byName, tls),
+    });
   // The runtime's types lack `isServer`, which its own `node:tls` uses.
   const options = { tls, isServer: true, socket: handlers as Bun.SocketHandler<Data | null> };
   const sockets = socket.upgradeTLS(options);
   for (const each of sockets) each.data = null;
   if (isMutual) sessions.add(sockets[1]);
   return sockets;
+}
+
+/** The context with the public certificate for a name, or undefined for the node's own. An exact name goes before a wildcard. */
+function contextFor(asked: string, byName: CertificatesByName, tls: Bun.TLSOptions): unknown {
+  const name = asked.toLowerCase();
+  const having = (each: string) => byName.others.find(({ names }) => names.includes(each));
+  const found = having(name) ?? having(name.replace(/^[^.]+/, "*"));
+  if (found === undefined || byName.ownNames.includes(name)) return undefined;
+  if (contexts.size >= CONTEXTS_MAX) contexts.clear();
+  // A context also decides whom the port trusts, so it gets the authorities of the clients.
+  const options = { ...(tls as SecureContextOptions), cert: found.cert, key: found.key };
+  return contexts.getOrInsertComputed(
+    `${found.cert}${tls.ca ?? ""}`,
+    () => createSecureContext(options).context,
+  );
 }
 
 /** The authorities of clients' certificates after a reload, each as PEM text. */

@@ -33,7 +33,16 @@ import type { DaemonState } from "../daemon/state.ts";
 import { type AdmissionRequest, answerJoin, type JoinWelcome, sendHello } from "./exchange.ts";
 
 /** The `[listen]` keys that are specific to a machine, and so are not passed to a joining node. */
-const OWN_KEYS = ["peer", "admin", "log", ...SERVICE_PORTS, "etcdUrl", "console"];
+const OWN_KEYS = [
+  "peer",
+  "admin",
+  "log",
+  ...SERVICE_PORTS,
+  "etcdUrl",
+  "console",
+  "website",
+  "publicCerts",
+];
 
 export function joinRoute(parts: DaemonState): (request: HttpRequest) => Promise<HttpAnswer> {
   const { node } = parts.config;

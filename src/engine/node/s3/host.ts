@@ -61,6 +61,7 @@ import { answerAuditRequest, isAuditRequest } from "./log-requests.ts";
 import type { PresetApplier } from "./presets.ts";
 import { REAL_PROVIDER_DEPS } from "./providers.ts";
 import { clusterSecretOf, followSecret } from "./secret.ts";
+import { siteNamesOf } from "./site-names.ts";
 import { openWebhooks } from "./webhooks.ts";
 
 const CONNECTIONS_MAX = 4_096;
@@ -100,6 +101,7 @@ export class S3Host {
   private port = 0;
   consoleAt: Endpoint | null = null;
   private console: { readonly port: LanePort; readonly parts: ConsoleParts } | null = null;
+  private website: LanePort | null = null;
   private deps: NodeS3Deps | null = null;
   private table: S3Node | null = null;
   private isClosed = false;
@@ -117,6 +119,7 @@ export class S3Host {
       signIn: this.signIn,
       logAccess: hooks.logAccess,
       minio: hooks.minio,
+      sites: siteNamesOf(node),
       acls: hooks.presets.acls,
       name: `${node.self.name}-${Date.now().toString(36)}`,
       health: () => hooks.health(),
@@ -163,6 +166,10 @@ export class S3Host {
       : advertisedUrl(this.node, { ...at, port: this.port });
   }
 
+  get publicUrl(): string | null {
+    return this.node.s3.publicUrl;
+  }
+
   /** Opens the console's port, if the node serves S3. Its clients are served like those of S3. */
   listenConsole(at: Endpoint, entrance: AcceptPolicy, answerAdmin: HttpHandler): void {
     if (this.url === null) return;
@@ -175,7 +182,8 @@ export class S3Host {
     const parts: ConsoleParts = {
       about: () => ({
         timeMs: Date.now(),
-        s3: this.url,
+        s3: this.publicUrl ?? this.url,
+        ...(this.publicUrl !== null && { isS3Public: true }),
         vkey: vkeyOf(this.node.merge.origin, 1, this.node.merge.logPublicKey),
         hasAdminToken: this.node.adminToken !== null,
         hasOwnAuthority: this.node.tls?.auto != null,
@@ -187,6 +195,16 @@ export class S3Host {
     };
     this.console = { port, parts };
     this.consoleAt = { host: at.host, port: port.port };
+  }
+
+  /** Opens the port of the buckets' websites. */
+  listenWebsite(at: Endpoint, entrance: AcceptPolicy): void {
+    this.website = new LanePort({
+      at: bindAddressOf(at),
+      entrance,
+      connectionsMax: CONNECTIONS_MAX,
+      serve: (client) => this.openLanes().serve({ ...client, port: "website" }),
+    });
   }
 
   get consoleUrl(): string | null {
@@ -360,6 +378,7 @@ export class S3Host {
   async close(): Promise<void> {
     if (this.isClosed) return;
     this.console?.port.stop();
+    this.website?.stop();
     this.server?.stop();
     this.server = null;
     await this.lanes?.closeClients(STOP_GRACE_MS);
@@ -371,7 +390,7 @@ export class S3Host {
   }
 
   private answer(request: S3Request): Promise<S3Response | null> {
-    const own = fingerprintAnswer(this.node, request);
+    const own = request.port === "website" ? null : fingerprintAnswer(this.node, request);
     if (own !== null) return Promise.resolve(own);
     return this.hooks.times.timed("s3", () => toPromise(this.gateway.answer(request)));
   }

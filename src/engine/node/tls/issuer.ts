@@ -36,6 +36,7 @@ function namesOf({ self, s3, listen }: NodeSettings, auto: AutoTls): string[] {
     ...[self.admin, self.log, self.peer, ...bound].flatMap((at) => at?.host ?? []),
     ...auto.names,
     ...(s3.domain === null ? [] : [s3.domain, `*.${s3.domain}`]),
+    ...(listen.website === null ? [] : [`*.${s3.websiteDomain}`]),
     ...[hostname(), "localhost", "127.0.0.1", "::1"],
     ...addresses.map(({ address }) => address),
   ];

@@ -33,6 +33,7 @@ import { Payload } from "./body/payload.ts";
 import { parseXml, type XmlElement } from "./body/xml.ts";
 import type { ListBudget } from "./buckets/list-budget.ts";
 import type { DataPath } from "./data/intake.ts";
+import type { SiteNames } from "./website/hosts.ts";
 
 export const XML_BYTES_MAX = 256 * 1_024;
 /** The body limit for a CompleteMultipartUpload with 10,000 checksums, or a DeleteObjects with 1,000 long keys. */
@@ -81,6 +82,7 @@ export type S3Services = DataPath & {
   /** Whether Signature Version 2 is accepted. */
   readonly signatureV2: boolean;
   readonly minio: MinioMode | undefined;
+  readonly sites: SiteNames;
   readonly acls: AclDefaults;
   readonly logAccess: LogAccess;
 };

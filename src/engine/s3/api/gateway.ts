@@ -27,7 +27,9 @@ import { TransferSlots } from "./data/transfers.ts";
 import { completed, type Gate, type Visit } from "./entries/entry-point.ts";
 import { S3_ENTRY } from "./entries/s3.ts";
 import { ENTRY_POINTS } from "./entries/table.ts";
+import { NO_TARGET } from "./entries/website.ts";
 import type { SignIn } from "./sign-in/sign-in.ts";
+import { DEFAULT_SITE_NAMES } from "./website/hosts.ts";
 
 export type GatewayOptions = {
   readonly reads: S3Services["reads"];
@@ -36,6 +38,7 @@ export type GatewayOptions = {
   readonly signatureV2: boolean;
   readonly sizes?: S3Services["sizes"];
   readonly minio?: S3Services["minio"];
+  readonly sites?: S3Services["sites"];
   readonly acls: S3Services["acls"];
   /** The prefix of every request ID, unique to this process. */
   readonly name: string;
@@ -96,7 +99,10 @@ export class S3Gateway {
     try {
       const starting = this.isStarting ? options.table() : null;
       if (starting !== null) yield* this.waitWhile(starting, () => this.openServices() === null);
-      const target = parseTarget(request, this.isForService(request) ? null : options.domain);
+      const target =
+        request.port === "website"
+          ? NO_TARGET
+          : parseTarget(request, this.isForService(request) ? null : options.domain);
       entry = ENTRY_POINTS[request.port].find((each) => each.takes(request, target, gate)) ?? entry;
       response = yield* entry.answer(visit, target, gate);
     } catch (thrown) {
@@ -131,6 +137,7 @@ export class S3Gateway {
       signatureV2: options.signatureV2,
       sizes: options.sizes ?? REAL_SIZES,
       minio: options.minio,
+      sites: options.sites ?? DEFAULT_SITE_NAMES,
       acls: options.acls,
       logAccess: options.logAccess,
       random: options.random,

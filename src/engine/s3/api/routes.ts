@@ -183,10 +183,6 @@ export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
       "GetReplicationConfiguration",
       getAbsentSetting("ReplicationConfigurationNotFoundError"),
     ),
-    "GET /bucket?website": named(
-      "GetBucketWebsite",
-      getAbsentSetting("NoSuchWebsiteConfiguration"),
-    ),
     "POST /bucket?delete": route("DeleteObjects", "each-key", deleteObjects),
     "POST /bucket": route("PostObject", "form", postObject, "", ON_ETAG),
     "OPTIONS /bucket": route("Preflight", "none", preflight),

@@ -15,6 +15,7 @@ import type { Keyring } from "../policy/keys.ts";
 import { parseForAnyUser } from "../policy/named-policy.ts";
 import { allowedNamesIn } from "../policy/policy.ts";
 import { policyTextOf } from "../policy/settings.ts";
+import { namesWebsiteAction } from "../policy/statement.ts";
 import type { Random } from "../protocol/cipher.ts";
 import type { S3Node } from "../service/node.ts";
 import { Directory } from "./directory.ts";
@@ -89,6 +90,8 @@ export function* editIdentities<T>(
       );
     if (directory.newPolicies.some((text) => hasClassCondition(parseForAnyUser(text))))
       yield* table.upgrader.requireFinalized(ACCESS_FORMAT, "a condition on the storage class");
+    if (directory.newPolicies.some((text) => namesWebsiteAction(parseForAnyUser(text))))
+      yield* table.upgrader.requireFinalized(ACCESS_FORMAT, "an action that changes a website");
     const { revision } = directory;
     const { error } = yield* table.commit({ kind: "identities", by, revision, writes });
     if (error === "") return result;

@@ -411,10 +411,13 @@ export const SETTING_NAMES = [
   "acl",
   "publicAccessBlock",
   "ownership",
+  "website",
 ] as const;
 export type SettingName = (typeof SETTING_NAMES)[number];
 export const settingJson = text(1_024 * 1_024);
 export const settingRow = record("bucket setting", { json: settingJson });
+/** The bucket whose website has the host name in the row's key. It needs format 9. */
+export const siteHostRow = record("website host", { bucket: bucketName });
 
 /** The traits, `public` or `cors`, with which the nodes' settings have opened a bucket. */
 export const openings = list(text(32), 8);
@@ -452,6 +455,7 @@ export const prefixes = {
   garbage: prefixOf("G"),
   collected: prefixOf("C"),
   preset: prefixOf("P"),
+  siteHost: prefixOf("H"),
   feed: prefixOf("F"),
   change: prefixOf("E"),
   webhook: prefixOf("W"),
@@ -472,6 +476,7 @@ export const rowKeys = {
   bucket: (name: string) => concatBytes(prefixes.bucket, utf8(name)),
   /** The key of the access that settings gave a bucket. It uses the name, so it also covers a restored bucket. */
   preset: (bucket: string) => concatBytes(prefixes.preset, utf8(bucket)),
+  siteHost: (host: string) => concatBytes(prefixes.siteHost, utf8(host)),
   setting: (bucket: number, name: SettingName) =>
     concatBytes(prefixes.setting, u64be(bucket), utf8(name)),
   /** The row key of an object's newest version, unless that is a delete marker. */

@@ -57,6 +57,7 @@ import {
 import { resealRows, setSecret } from "./sealed.ts";
 import { abortUpload, beginUpload, completeUpload, putPart, sweepUpload } from "./uploads.ts";
 import { advanceUsageCount, usageOf } from "./usage.ts";
+import { moveClaims, type Website } from "./website.ts";
 
 export type CommitResult = AnswerOf<"table.done">;
 type Outcome = Partial<Pick<CommitResult, "error" | "versionId" | "isMarker" | "items">>;
@@ -277,7 +278,8 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
         allowsReduced: false,
       } as const;
       rows.put(key, bucketRow.encode(bucket));
-      for (const setting of command.settings ?? []) configure(rows, stamp, setting);
+      for (const setting of command.settings ?? [])
+        configure(rows, { name: command.bucket, id: stamp }, setting);
       return {};
     }
     default: {
@@ -298,7 +300,8 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
       rows.delete(rowKeys.bucket(command.bucket));
       endSharesOf(rows, command.bucket);
       rows.delete(rowKeys.usage(bucket.id));
-      for (const name of SETTING_NAMES) rows.delete(rowKeys.setting(bucket.id, name));
+      for (const name of SETTING_NAMES)
+        configure(rows, { name: command.bucket, id: bucket.id }, { name, json: null });
       return {};
     case "set-bucket": {
       const versioning = command.versioning ?? bucket.versioning;
@@ -336,7 +339,7 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
       return {};
     }
     case "configure":
-      configure(rows, bucket.id, command);
+      configure(rows, { name: command.bucket, id: bucket.id }, command);
       trail.record({
         op: "configure",
         detail: command.json === null ? `${command.name} removed` : command.name,
@@ -409,12 +412,19 @@ const isEmpty = (rows: S3Rows, { id }: Bucket): boolean =>
 
 function configure(
   rows: S3Rows,
-  bucket: number,
+  bucket: { readonly name: string; readonly id: number },
   setting: Pick<CommandOf<"configure">, "name" | "json">,
 ): void {
   const name = SETTING_NAMES.find((each) => each === setting.name);
   if (name === undefined) throw new LeaderRefusal("NotImplemented");
-  const key = rowKeys.setting(bucket, name);
-  if (setting.json === null) rows.delete(key);
-  else rows.put(key, settingRow.encode({ json: setting.json }));
+  const key = rowKeys.setting(bucket.id, name);
+  let { json } = setting;
+  if (name === "website") {
+    // A cluster without websites writes no row that 0.9.0 does not know.
+    if (json === null && !rows.has(key)) return;
+    const stored = moveClaims(rows, bucket, json === null ? null : (JSON.parse(json) as Website));
+    json = stored && JSON.stringify(stored);
+  }
+  if (json === null) rows.delete(key);
+  else rows.put(key, settingRow.encode({ json }));
 }

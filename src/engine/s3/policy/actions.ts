@@ -64,6 +64,8 @@ const ON_BUCKETS = {
   GetBucketLogging: "a",
   GetBucketNotification: "a",
   GetBucketWebsite: "a",
+  PutBucketWebsite: "a",
+  DeleteBucketWebsite: "a",
   GetReplicationConfiguration: "a",
 } as const;
 

@@ -11,7 +11,7 @@ type BucketSetting = {
   readonly title: string;
   /** The actions that reading, writing and deleting it take. Without the last, it cannot be deleted. */
   readonly actions: readonly [get: string, put: string, remove?: string];
-  /** Whether it says who has rights in the bucket, or which web pages may use theirs. */
+  /** Whether it says who has rights in the bucket, or how web pages and their visitors may use theirs. */
   readonly opens: "rights" | "pages" | null;
 };
 
@@ -63,6 +63,12 @@ export const BUCKET_SETTINGS = {
     title: "BucketPolicy",
     actions: ["GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"],
     opens: "rights",
+  },
+  website: {
+    resource: "website",
+    title: "BucketWebsite",
+    actions: ["GetBucketWebsite", "PutBucketWebsite", "DeleteBucketWebsite"],
+    opens: "pages",
   },
 } as const satisfies Record<SettingName, BucketSetting>;
 

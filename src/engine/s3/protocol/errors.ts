@@ -83,6 +83,7 @@ const CODES = {
   SubscriptionTakenOver: [409, "Another process has taken over this subscription."],
   Throttling: [400, "This node has too many sign-ins at once. Reduce your request rate."],
   TooManySubscribers: [409, "The limit on webhooks, subscriptions or listeners is reached."],
+  WebsiteHostTaken: [409, "The website of another bucket has one of these hosts."],
   XAmzContentSHA256Mismatch: [400, "The body does not match x-amz-content-sha256."],
 } as const satisfies Record<string, readonly [status: number, message: string]>;
 

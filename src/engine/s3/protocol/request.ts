@@ -14,7 +14,7 @@ export const KEEP_HEADER = "x-cairn-keep";
 /** The value that the node gives that header if the replaced object has a customer's key. */
 export const KEEP_CUSTOMER_KEY = "customer-key";
 
-export type GatewayPort = "s3" | "console";
+export type GatewayPort = "s3" | "console" | "website";
 
 export type S3Request = {
   readonly method: string;
@@ -87,9 +87,11 @@ export const uriEncode = (text: string): string =>
 
 export const encodePath = (text: string): string => uriEncode(text).replaceAll("%2F", "/");
 
+export const isShortKey = (key: string): boolean =>
+  key.length * 3 <= OBJECT_KEY_BYTES_MAX || utf8(key).length <= OBJECT_KEY_BYTES_MAX;
+
 export function checkKey(key: string): string {
-  if (key.length * 3 > OBJECT_KEY_BYTES_MAX && utf8(key).length > OBJECT_KEY_BYTES_MAX)
-    throw new S3Error("KeyTooLongError");
+  if (!isShortKey(key)) throw new S3Error("KeyTooLongError");
   if (key.includes("\0")) throw new S3Error("InvalidURI", "A key must not contain a NUL byte.");
   return key;
 }

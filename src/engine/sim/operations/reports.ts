@@ -63,6 +63,7 @@ export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> 
   addresses: { log: SIMULATED, nbd: SIMULATED, etcd: null, console: undefined },
   security: {
     certificateExpires: null,
+    publicCerts: undefined,
     listen: { s3: SIMULATED },
     oldTokens: [],
     clientCaPorts: [],

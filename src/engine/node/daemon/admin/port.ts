@@ -329,12 +329,16 @@ const processMetrics = ({ marks, damage }: DaemonState): Metric[] => [
 ];
 
 const s3Handlers = (
-  { admin, signIn, secret }: S3Host,
+  { admin, signIn, secret, publicUrl }: S3Host,
   node: NodeIdentity,
 ): AdminHandlers<RoutesBelow<"/s3/">> => ({
   "GET /s3/status": ({ isReader }) =>
     isReader ? withoutObjectKeys(admin.status()) : admin.status(),
-  "GET /s3/access": async () => ({ ...(await admin.access()), node }),
+  "GET /s3/access": async () => ({
+    ...(await admin.access()),
+    node,
+    publicUrl: publicUrl ?? undefined,
+  }),
   "GET /s3/keys": ({ query }) => toPromise(listKeys(admin, query.get("digests") !== null)),
   "POST /s3/keys": ({ body }) => toPromise(createKey(admin, body)),
   "POST /s3/add-key": ({ body }) => toPromise(createKey(admin, body)),

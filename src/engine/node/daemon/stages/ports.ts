@@ -1,6 +1,6 @@
 /**
  * The first stage of a daemon's start. It locks the directory, starts the worker threads, and opens the
- * ports that answer while the node waits: the admin port, S3 and the console.
+ * ports that answer while the node waits: the admin port, S3, the console and websites.
  */
 
 import { join } from "node:path";
@@ -67,6 +67,8 @@ export async function openPorts(daemon: DaemonState): Promise<OpenPorts> {
   await s3.listen(lanes.chunks);
   const consoleAt = node.listen.console ?? options.console ?? upConsoleAddress();
   if (consoleAt !== null) s3.listenConsole(consoleAt, clients.consoleEntrance(), answerAdmin);
+  if (node.listen.website !== null)
+    s3.listenWebsite(node.listen.website, clients.websiteEntrance());
   return { adminPort: admin.port, lanes, hasMarkedDisk };
 }
 

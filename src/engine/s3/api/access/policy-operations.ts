@@ -26,6 +26,7 @@ import {
   policyOf,
   policyTextOf,
 } from "../../policy/settings.ts";
+import { namesWebsiteAction } from "../../policy/statement.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import { type S3Response, uriEncode } from "../../protocol/request.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
@@ -56,6 +57,11 @@ export function* putPolicy(call: S3Call): Task<S3Response> {
     throw new S3Error(
       "MalformedPolicy",
       "The condition key s3:x-amz-storage-class needs a finalized upgrade: run cairn node finalize.",
+    );
+  if (namesWebsiteAction(policy) && !(yield* upgrader.allows(ACCESS_FORMAT)))
+    throw new S3Error(
+      "MalformedPolicy",
+      "The actions that change a website need a finalized upgrade: run cairn node finalize.",
     );
   const isRestored = flagIn(call.headers, UNKNOWN_KEYS_HEADER);
   if (!isRestored) rejectNoOpActions(policy);

@@ -64,4 +64,17 @@ export const SCHEMAS: XmlSchema = {
   },
   Tagging: { TagSet: { Tag } },
   VersioningConfiguration: texts("Status MfaDelete"),
+  WebsiteConfiguration: {
+    RedirectAllRequestsTo: texts("HostName Protocol"),
+    IndexDocument: texts("Suffix"),
+    ErrorDocument: texts("Key"),
+    RoutingRules: {
+      RoutingRule: {
+        Condition: texts("KeyPrefixEquals HttpErrorCodeReturnedEquals"),
+        Redirect: texts("HostName Protocol HttpRedirectCode ReplaceKeyPrefixWith ReplaceKeyWith"),
+      },
+    },
+    // Cairn's own. S3's clients skip it in an answer.
+    Hosts: texts("Host"),
+  },
 };

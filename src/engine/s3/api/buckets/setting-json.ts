@@ -16,15 +16,23 @@ const LISTS = [
   "AllowedHeader",
   "ExposeHeader",
 ];
+/** Elements around a list. In JSON each is that list itself. */
+export const WRAPPED_LISTS: readonly string[] = ["RoutingRules", "Hosts"];
 const isList = (parent: string, name: string): boolean =>
   LISTS.includes(name) || (parent === "And" && name === "Tag");
 /** Elements that hold a number or a truth value. */
 const LITERAL = /Days|Versions$|Seconds$|^ObjectSize|Marker$/;
 /** For each empty JSON value, the members that may have it to mean "none" or "the whole bucket". */
 const MEANT_EMPTY: Readonly<Record<string, readonly string[]>> = {
-  '""': ["Prefix", "Value", "ID"],
+  '""': ["Prefix", "Value", "ID", "KeyPrefixEquals", "ReplaceKeyPrefixWith", "ReplaceKeyWith"],
   "{}": ["Filter", "Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload"],
-  "[]": ["AllowedHeaders", "ExposeHeaders", "Transitions", "NoncurrentVersionTransitions"],
+  "[]": [
+    "AllowedHeaders",
+    "ExposeHeaders",
+    "Transitions",
+    "NoncurrentVersionTransitions",
+    ...WRAPPED_LISTS,
+  ],
   null: [],
 };
 
@@ -34,6 +42,10 @@ export function xmlToJson(xml: XmlElement, name: string, schema: XmlSchema): unk
     return LITERAL.test(name) && /^(0|[1-9]\d*|true|false)$/.test(content)
       ? JSON.parse(content)
       : content;
+  if (WRAPPED_LISTS.includes(name))
+    return Object.entries(schema).flatMap(([child, inner]) =>
+      xml.all(child).map((each) => xmlToJson(each, child, inner)),
+    );
   const entries = Object.entries(schema).flatMap(([child, inner]): [string, unknown][] => {
     const values = xml.all(child).map((each) => xmlToJson(each, child, inner));
     if (values.length === 0) return [];
@@ -52,10 +64,12 @@ export function jsonToXml(name: string, value: unknown, path = ""): string {
       "USAGE",
       `${path || "the setting"} is ${json}: give it a value, or leave it out`,
     );
-  if (Array.isArray(value))
-    return value
-      .map((each, at) => jsonToXml(name.replace(/s$/, ""), each, `${path}[${at}]`))
-      .join("");
+  if (Array.isArray(value)) {
+    const items = value.map((each, at) =>
+      jsonToXml(name.replace(/s$/, ""), each, `${path}[${at}]`),
+    );
+    return WRAPPED_LISTS.includes(name) ? element(name, ...items) : items.join("");
+  }
   if (typeof value !== "object" || value === null) return leaf(name, String(value));
   const children = Object.entries(value).map(([child, each]) =>
     jsonToXml(child, each, `${path}.${child}`),

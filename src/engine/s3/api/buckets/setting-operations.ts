@@ -14,6 +14,7 @@ import {
 import type { S3Operation } from "../call.ts";
 import { getBucketEncryption, putBucketEncryption } from "../data/encryption.ts";
 import { getBucketTagging, putBucketTagging } from "../objects/attributes.ts";
+import { getWebsite, putWebsite } from "../website/setting.ts";
 import { getCors, putCors } from "./cors.ts";
 import { getLifecycle, putLifecycle } from "./lifecycle.ts";
 
@@ -26,4 +27,5 @@ export const SETTING_OPERATIONS = {
   tagging: { get: getBucketTagging, put: putBucketTagging },
   publicAccessBlock: { get: getPublicAccessBlock, put: putPublicAccessBlock },
   policy: { get: getPolicy, put: putPolicy },
+  website: { get: getWebsite, put: putWebsite },
 } as const satisfies Record<SettingName, Record<"get" | "put", S3Operation>>;

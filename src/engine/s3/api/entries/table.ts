@@ -12,6 +12,7 @@ import { adminErrorResponse, adminRouteOf, isAdminRequest } from "../minio-admin
 import type { EntryPoint } from "./entry-point.ts";
 import { HEALTH_ENTRY } from "./health.ts";
 import { answerByRoute, S3_ENTRY } from "./s3.ts";
+import { WEBSITE_ENTRY } from "./website.ts";
 
 const STS_ENTRY: EntryPoint = {
   takes: isStsCall,
@@ -42,4 +43,5 @@ const MINIO_ADMIN_ENTRY: EntryPoint = {
 export const ENTRY_POINTS: Readonly<Record<GatewayPort, readonly EntryPoint[]>> = {
   s3: [HEALTH_ENTRY, STS_ENTRY, MINIO_ADMIN_ENTRY, S3_ENTRY],
   console: [HEALTH_ENTRY, STS_ENTRY, MINIO_ADMIN_ENTRY, S3_ENTRY],
+  website: [WEBSITE_ENTRY],
 };

@@ -23,8 +23,8 @@ export const CONTENT_HEADERS = [
   "content-type",
   "expires",
 ];
-/** This header is mere metadata here, since only a website endpoint would follow it. */
-const REDIRECT_HEADER = "x-amz-website-redirect-location";
+/** Only the website port follows this header. */
+export const REDIRECT_HEADER = "x-amz-website-redirect-location";
 /** The mark by which `s3 import` knows its own copies. It is stored with an object, but never copied. */
 export const IMPORT_HEADER = "x-cairn-import";
 export const META_PREFIX = "x-amz-meta-";

@@ -47,7 +47,14 @@ export type Reason = { readonly verdict: Verdict; readonly where: string; readon
 export type Extent = "all" | "some" | "none";
 export type Cell = { readonly extent: Extent; readonly reasons: readonly Reason[] };
 export type HolderAccess = HolderName & { readonly may: Partial<Record<Operation, Cell>> };
-export type PlaceAccess = { readonly place: string; readonly holders: HolderAccess[] };
+/** A bucket's website. `urls` is empty if the node that answers has no website port. */
+export type SiteAddresses = { readonly hosts: readonly string[]; readonly urls: readonly string[] };
+export type PlaceAccess = {
+  readonly place: string;
+  readonly holders: HolderAccess[];
+  /** The website that also serves what strangers may read here. */
+  readonly website?: SiteAddresses;
+};
 
 /** A difference that a draft makes. The reason is the one after the change. */
 export type AccessChange = HolderName &
@@ -118,6 +125,9 @@ export function changeSentences(
   });
   return sentences.sort((a, b) => Number(b.opens) - Number(a.opens));
 }
+
+export const siteText = ({ hosts, urls }: SiteAddresses): string =>
+  urls.length > 0 ? urls.join(", ") : `${hosts.join(", ")} (this node has no website port)`;
 
 /** How much of the first place anyone can read without a key. */
 export const publicExtentOf = (place: PlaceAccess | undefined): Extent =>

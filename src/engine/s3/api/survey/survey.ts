@@ -7,6 +7,7 @@ import { lenientText } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { catching, type Task } from "../../../host/task.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
+import { websiteOf } from "../../metadata/website.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import type { S3Response } from "../../protocol/request.ts";
 import { fetchAgreedTime } from "../access/context.ts";
@@ -14,6 +15,7 @@ import { yieldToLoop } from "../body/long-lists.ts";
 import { LONG_XML_BYTES_MAX, type S3Call } from "../call.ts";
 import { Fields } from "../minio-admin/admin-call.ts";
 import { jsonResponse } from "../own-operations.ts";
+import { hostsOfSite } from "../website/hosts.ts";
 import {
   type AccessAnswer,
   type AccessChange,
@@ -45,14 +47,27 @@ export function* surveyAccess(call: S3Call): Task<S3Response> {
   return jsonResponse(yield* new Survey(call, question).run());
 }
 
+/** The website of a place's bucket, as a member of the answer, if it has one. */
+function siteOf(call: S3Call, { name, bucket }: SurveyedPlace): Pick<PlaceAccess, "website"> {
+  const { sites } = call.services;
+  return call.peek((rows) => {
+    const website = websiteOf(rows, bucket.id);
+    if (website === null) return {};
+    const hosts = hostsOfSite(rows, name, website, sites);
+    return { website: { hosts, urls: hosts.flatMap((host) => sites.urlOf(host) ?? []) } };
+  });
+}
+
 /** Yields each place with each holder, and the list in `answers` that takes the result. */
 function* pairsOf(
-  { places, holders }: Question,
+  call: S3Call,
+  { places, holders, explained }: Question,
   answers: PlaceAccess[],
 ): Generator<[SurveyedPlace, HolderName, HolderAccess[]]> {
   for (const place of places) {
     const results: HolderAccess[] = [];
-    answers.push({ place: placeText(place), holders: results });
+    const site = explained.has(place.name) && siteOf(call, place);
+    answers.push({ place: placeText(place), holders: results, ...site });
     for (const holder of holders) yield [place, holder, results];
   }
 }
@@ -80,7 +95,7 @@ class Survey {
         Math.sqrt(question.places.length),
     );
     const places: PlaceAccess[] = [];
-    const work = pairsOf(question, places);
+    const work = pairsOf(call, question, places);
     for (const place of question.places)
       if (isSpent() || !(yield* findOwnAcls(call, place, objectsMax)))
         this.gaps.add("Some objects were not looked at, and may have an ACL of their own.");
