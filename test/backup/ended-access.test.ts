@@ -27,6 +27,7 @@ import {
   rowKeys,
   type SettingName,
 } from "../../src/engine/s3/metadata/schema.ts";
+import { claimantOf, websiteOf } from "../../src/engine/s3/metadata/website.ts";
 import { grantsAllow, Keyring, parseGrant } from "../../src/engine/s3/policy/keys.ts";
 import { parsePolicy } from "../../src/engine/s3/policy/policy.ts";
 import {
@@ -324,6 +325,15 @@ test("ACLs that were turned off stay off", async () => {
   site.configure("ownership", "ObjectWriter");
   const { rows, bucket } = await site.restoredAfter(() => site.configure("ownership", null));
   expect(ownershipOf(rows, bucket)).toBeNull();
+});
+
+test("a website that was turned off stays off, and frees its host", async () => {
+  const site = new Site();
+  site.configure("website", { IndexDocument: { Suffix: "index.html" }, Hosts: ["www.test"] });
+  const kept = await site.restoredAfter(() => site.put("later"));
+  expect(claimantOf(kept.rows, "www.test")).toBe("docs");
+  const { rows, bucket } = await site.restoredAfter(() => site.configure("website", null));
+  expect([websiteOf(rows, bucket.id), claimantOf(rows, "www.test")]).toEqual([null, null]);
 });
 
 test("an object that was made private stays so, also under a long key, and none is made public", async () => {

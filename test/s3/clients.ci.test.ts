@@ -52,6 +52,8 @@ test.skipIf(Bun.which("aws") === null)("aws CLI: sync up, copy, sync down, remov
     aws --endpoint-url $C s3 mv s3://aws-cli/up s3://aws-cli/moved --recursive --quiet
     aws --endpoint-url $A s3 sync s3://aws-cli/moved aws-out --quiet
     diff -r source aws-out
+    aws --endpoint-url $A s3 website s3://aws-cli --index-document index.html --error-document 404.html
+    aws --endpoint-url $C s3api get-bucket-website --bucket aws-cli | grep 404.html
     aws --endpoint-url $B s3 rb s3://aws-cli --force`),
 );
 

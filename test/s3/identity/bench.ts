@@ -29,6 +29,7 @@ export class Bench {
   aheadMs = 0;
   minio: object | undefined;
   signIn: object | undefined;
+  sites: object | undefined;
   /** Why the last request was denied access. */
   denial: AccessRefusal | null = null;
   acls = new AclDefaults({ areOn: false, isServer: false, onClosed() {} });
@@ -133,6 +134,7 @@ export class Bench {
     const gateway = new S3Gateway({
       ...{ name: "a", reads: "linearizable", domain: null, signatureV2: true, minio: this.minio },
       signIn: this.signIn,
+      sites: this.sites,
       acls: this.acls,
       logAccess: (message, fields) => this.lines.push({ message, ...fields }),
       health: () => ({ ready: true }),

@@ -1,11 +1,13 @@
 /** The guards of `cairn s3 import`, in this process, between two real nodes. */
 import { expect, test } from "bun:test";
+import { putOf } from "../../../src/cmd/s3/settings.ts";
 import { resolveCluster } from "../../../src/engine/client/cluster.ts";
 import { S3Client } from "../../../src/engine/client/s3.ts";
 import { BucketImporter } from "../../../src/engine/client/s3-import/bucket.ts";
 import { attempt, type ImportJob } from "../../../src/engine/client/s3-import/job.ts";
 import { recordsIn } from "../../../src/engine/client/s3-import/record.ts";
 import { originsOf } from "../../../src/engine/client/s3-import/source.ts";
+import { jsonToXml } from "../../../src/engine/s3/api/buckets/setting-json.ts";
 import { UpBench } from "../../node/up-bench.ts";
 import { clientOf, putInParts, versionsOf } from "./stores.ts";
 
@@ -178,4 +180,23 @@ test("an import loses, locks and exposes nothing", async () => {
       [expect.stringContaining("policy was changed in Cairn")],
       403,
     ]);
+
+  const site = { Bucket: "site" };
+  const setSite = (client: S3Client, website: object) =>
+    client.headersOf(putOf("site", "website", jsonToXml("WebsiteConfiguration", website)));
+  const siteIn = async (client: S3Client): Promise<string> =>
+    String(Buffer.from(await client.bytes({ method: "GET", path: "site", query: { website: "" } })));
+  await old.createBucket(site);
+  await setSite(source.client, { IndexDocument: { Suffix: "a.html" }, Hosts: ["www.test"] });
+  expect(await differencesAfter("site")).toEqual([]);
+  expect(await siteIn(target.client)).toBe(await siteIn(source.client));
+  // A source without hosts, as any other store is, leaves those in Cairn.
+  await setSite(source.client, { IndexDocument: { Suffix: "b.html" }, Hosts: [] });
+  for (const _ of [1, 2]) expect(await differencesAfter("site")).toEqual([]);
+  expect(await siteIn(target.client)).toMatch(/b\.html.*www\.test/);
+  await own.deleteBucketWebsite(site);
+  expect(await differencesAfter("site")).toEqual([
+    expect.stringContaining("website was changed in Cairn"),
+  ]);
+  await expect(own.getBucketWebsite(site)).rejects.toThrow("no website");
 }, 120_000);

@@ -184,7 +184,7 @@ async function restoreWebsite(
 ): Promise<void> {
   const saved = read((rows) => websiteOf(rows, bucket.id));
   if (saved === null) return;
-  const { Hosts, ...pages } = saved;
+  const { Hosts = [], ...pages } = saved;
   const send = (website: object, lacking: string): Promise<boolean> =>
     put(copy, "website", { body: jsonToXml("WebsiteConfiguration", website) }).then(
       () => true,
@@ -195,8 +195,10 @@ async function restoreWebsite(
         return false;
       },
     );
-  if ((await send(pages, "its website")) && Hosts !== undefined && copy.keepsAccess)
-    await send(saved, `the hosts of its website (${Hosts.join(", ")})`);
+  if (!(await send(pages, "its website")) || !copy.keepsAccess) return;
+  const hosts: string[] = [];
+  for (const host of Hosts)
+    if (await send({ ...pages, Hosts: [...hosts, host] }, `the host ${host}`)) hosts.push(host);
 }
 
 type Statement = { readonly Effect: string } & Partial<
