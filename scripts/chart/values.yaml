@@ -54,9 +54,15 @@ tls:
   clientCaPorts: []
   # Its key with the authority that signs those.
   clientCaKey: ca.crt
+  # Secrets with further certificates, which clients of S3, the console and websites get by name.
+  publicSecretNames: []
 
 # The web console, on port 7107.
 console:
+  enabled: false
+
+# The buckets' websites, on port 7108.
+website:
   enabled: false
 
 # Plain NBD on port 7104, which `cairn volume attach` does not need. It has no passwords, so add nbd
@@ -165,6 +171,7 @@ ingress:
   # For example [s3.example.com, "*.s3.example.com"].
   s3Hosts: []
   consoleHosts: []
+  websiteHosts: []
   className: ""
   # A Secret with a certificate for those hosts. Empty for no TLS.
   tlsSecretName: ""
@@ -175,7 +182,7 @@ ingress:
 outside:
   # LoadBalancer or NodePort. Empty for none.
   type: ""
-  # Any of admin, log, s3, etcd, console and nbd.
+  # Any of admin, log, s3, etcd, console, website and nbd.
   ports: [s3]
   sourceRanges: []
   annotations: {}

@@ -306,6 +306,33 @@ helmTest("the Service takes another name and port, and the Ingress follows (helm
   expect(await refusalOf("ingress.consoleHosts={a.test}")).toContain("needs console.enabled");
 });
 
+helmTest("websites get their port, their certificates and hosts of their own (helm)", async () => {
+  const values = "website.enabled=true,ingress.websiteHosts={www.test},tls.publicSecretNames={www}";
+  const all = await render(values);
+  const node = nodeOf(all);
+  expect(node["env"]).toContainEqual({ name: "CAIRN_WEBSITE_PORT", value: "7108" });
+  expect(node["env"]).toContainEqual({
+    name: "CAIRN_PUBLIC_CERTS",
+    value: "/etc/cairn-public/www",
+  });
+  expect(node["volumeMounts"]).toContainEqual(
+    expect.objectContaining({ mountPath: "/etc/cairn-public/www" }),
+  );
+  const [rule] = ofKind(all, "Ingress")["spec"].rules;
+  expect([rule.host, rule.http.paths[0].backend.service.port]).toEqual([
+    "www.test",
+    { name: "website" },
+  ]);
+  expect(nodeOf(await render(NOTHING))["env"]).toContainEqual({
+    name: "CAIRN_WEBSITE_PORT",
+    value: "",
+  });
+  const refusalOf = (more: string) =>
+    render(`${values},${more}`).catch(({ stderr }) => String(stderr));
+  expect(await refusalOf("website.enabled=false")).toContain("needs website.enabled");
+  expect(await refusalOf("ingress.s3Hosts={www.test}")).toContain("also a host of S3");
+});
+
 test("the chart has no link, so a copy of its folder is whole", async () => {
   expect(await $`find ${CHART} -type l`.text()).toBe("");
 });

@@ -15,6 +15,8 @@ export type Bucket = {
   isPublicRead: boolean;
   isReduced: boolean;
   isVersioned: boolean;
+  /** Whether it is a website, or null if either may be right. */
+  isSite: boolean | null;
   /** Each content that was replaced or deleted while versioning was enabled, as `KEY CONTENT`. */
   readonly olderVersions: Set<string>;
 };
@@ -59,6 +61,7 @@ export const newBucket = (isPublicRead = false): Bucket => ({
   isPublicRead,
   isReduced: false,
   isVersioned: false,
+  isSite: false,
   olderVersions: new Set(),
 });
 

@@ -7,7 +7,7 @@ import { errorLineOf, type Shell } from "./shell.ts";
 /** As in prelude.sh. */
 export const ADMIN_TOKEN = "the-secret-of-this-life-0123456789";
 const NAMES = "abcdefghijklmnopqrstuvwxyz";
-const PORTS = { admin: 7102, log: 7103, nbd: 7104, s3: 7105 } as const;
+const PORTS = { admin: 7102, log: 7103, nbd: 7104, s3: 7105, website: 7108 } as const;
 
 /**
  * How the nodes are started. A `prepared` directory comes from `node init`, `node add` or `node replace`.
@@ -82,7 +82,8 @@ export class Site {
   /** The address of a port, at each running node in turn. */
   url(port: keyof typeof PORTS, machine = this.up[this.turn++ % this.up.length]): string {
     const scheme = port === "nbd" ? "nbd" : this.hasTls ? "https" : "http";
-    if (this.style !== "up") return `${scheme}://${machine?.host}:${PORTS[port]}`;
+    if (this.style !== "up" || port === "website")
+      return `${scheme}://${machine?.host}:${PORTS[port]}`;
     const config = Bun.TOML.parse(readFileSync(`${machine?.dir}/config.toml`, "utf8"));
     return `${scheme}://${(config as { listen: Record<string, string> }).listen[port]}`;
   }
@@ -188,7 +189,7 @@ export class Site {
 
   private startLine(machine: Machine): string {
     const { name, host, id, dir, zone, hasDataDisk } = machine;
-    const variables = `"\${${this.name}[@]}"`;
+    const variables = `"\${${this.name}[@]}" CAIRN_WEBSITE_PORT=${host}:${PORTS.website}`;
     const nbd = `${host}:${PORTS.nbd}`;
     if (this.style === "server") {
       const usual = `CAIRN_LISTEN=${host} CAIRN_NBD_PORT=${nbd} CAIRN_SECRET_FILE=secret MINIO_BROWSER=off`;

@@ -40,6 +40,7 @@ import { identityMutants } from "./table/s3-identities.ts";
 import { lockMutants } from "./table/s3-lock.ts";
 import { minioMutants } from "./table/s3-minio.ts";
 import { watchMutants } from "./table/s3-watch.ts";
+import { websiteMutants } from "./table/s3-website.ts";
 import { scrubMutants } from "./table/scrubs.ts";
 import { settingsMutants } from "./table/settings.ts";
 import { slowMutants } from "./table/slow.ts";
@@ -109,4 +110,5 @@ export const mutants: readonly Mutant[] = [
   ...wallMutants,
   ...consoleMutants,
   ...accessMutants,
+  ...websiteMutants,
 ];

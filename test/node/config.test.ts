@@ -227,6 +227,24 @@ describe("invalid configurations", () => {
       "console",
     ],
     [
+      "websites without S3",
+      add("listen", 'website = "127.0.0.1:7108"'),
+      "needs listen.s3",
+      "website",
+    ],
+    [
+      "public certificates on a node without TLS",
+      add("listen", 'publicCerts = ["certs"]'),
+      "--tls auto",
+      "publicCerts",
+    ],
+    [
+      "a public address with a path",
+      (text: string) => `${text}[s3]\npublicUrl = "https://example.com/s3"\n`,
+      "without a path",
+      "publicUrl",
+    ],
+    [
       "a URL for etcd clients with a path",
       add("listen", 'etcdUrl = "http://etcd.example:2379/v3"'),
       "without a path",

@@ -39,14 +39,16 @@ const NEEDS: Readonly<Record<string, string>> = {
       "publicAccessBlock",
       "encryption",
       "ownershipControls",
+      "website",
     ].flatMap((name) =>
       ["GET", "PUT", "DELETE"].map((method) => [`${method} /bucket?${name}`, "a"]),
     ),
   ),
   ...Object.fromEntries(
-    ["policyStatus", "accelerate", "logging", "notification", "replication", "website"].map(
-      (name) => [`GET /bucket?${name}`, "a"],
-    ),
+    ["policyStatus", "accelerate", "logging", "notification", "replication"].map((name) => [
+      `GET /bucket?${name}`,
+      "a",
+    ]),
   ),
   "POST /bucket?delete": "d",
   "GET /bucket/key": "r",

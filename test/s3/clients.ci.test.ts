@@ -45,7 +45,7 @@ async function passes(script: string): Promise<void> {
   expect(status === 0 ? "" : `exit ${status}\n${output}`).toBe("");
 }
 
-test.skipIf(Bun.which("aws") === null)("aws CLI: sync up, copy, sync down, remove", () =>
+test.skipIf(Bun.which("aws") === null)("aws CLI: sync up, copy, sync down, website, remove", () =>
   passes(`
     aws --endpoint-url $A s3 mb s3://aws-cli
     aws --endpoint-url $B s3 sync source s3://aws-cli/up --quiet

@@ -77,6 +77,8 @@ const BODIES: Readonly<Record<string, string>> = {
   PutBucketTagging: TAGGING,
   PutBucketVersioning:
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+  PutBucketWebsite:
+    "<WebsiteConfiguration><IndexDocument><Suffix>i</Suffix></IndexDocument><ErrorDocument><Key>e</Key></ErrorDocument><RoutingRules><RoutingRule><Condition><KeyPrefixEquals>p</KeyPrefixEquals><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals></Condition><Redirect><HostName>h</HostName><Protocol>https</Protocol><HttpRedirectCode>302</HttpRedirectCode><ReplaceKeyWith>k</ReplaceKeyWith></Redirect></RoutingRule></RoutingRules></WebsiteConfiguration>",
   PutObject: "data",
   PutObjectAcl: ACL,
   PutObjectLegalHold: "<LegalHold><Status>ON</Status></LegalHold>",
@@ -334,8 +336,8 @@ const IMPLEMENTED = new RegExp(
     "(Get|Put|Head|Copy|Delete)Object|DeleteObjects|GetObjectAttributes",
     "(Create|Complete|Abort)MultipartUpload|UploadPart(Copy)?|ListParts|ListMultipartUploads",
     "(Get|Put)(BucketAcl|ObjectAcl|BucketVersioning)|(Get|Put|Delete)(ObjectTagging|PublicAccessBlock)",
-    "(Get|Put|Delete)Bucket(Cors|Encryption|Lifecycle(Configuration)?|OwnershipControls|Policy|Tagging)",
-    "GetBucket(Location|Logging|PolicyStatus|Replication|RequestPayment|Website)",
+    "(Get|Put|Delete)Bucket(Cors|Encryption|Lifecycle(Configuration)?|OwnershipControls|Policy|Tagging|Website)",
+    "GetBucket(Location|Logging|PolicyStatus|Replication|RequestPayment)",
     "GetBucketAccelerateConfiguration|(Get|Put)BucketNotification(Configuration)?",
     "(Get|Put)Object(LockConfiguration|Retention|LegalHold)",
   ].join("|")})$`,

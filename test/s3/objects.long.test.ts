@@ -293,7 +293,7 @@ test("bad input gets S3's own error and stores nothing", async () => {
     ["400 InvalidArgument", put({ "x-amz-object-lock-mode": "COMPLIANCE" })],
     ["501 NotImplemented", put({ "x-amz-grant-read": "id=other" })],
     ["400 InvalidRequest", { method: "PUT", path: `${path}?retention`, body: "<Retention/>" }],
-    ["501 NotImplemented", { method: "DELETE", path: `/${Bucket}?website` }],
+    ["501 NotImplemented", { method: "DELETE", path: `/${Bucket}?replication` }],
     ["400 MalformedXML", xml(`<Tagging>${"<a>".repeat(20_000)}${"</a>".repeat(20_000)}</Tagging>`)],
     ["400 MalformedXML", xml('<!DOCTYPE a [<!ENTITY b "c">]><Tagging><TagSet/></Tagging>')],
     ["400 MaxMessageLengthExceeded", xml(`<Tagging>${" ".repeat(300_000)}</Tagging>`)],

@@ -126,6 +126,9 @@ nbd: 7104
 {{- if .Values.console.enabled }}
 console: 7107
 {{- end }}
+{{- if (.Values.website).enabled }}
+website: 7108
+{{- end }}
 {{- end }}
 
 {{/* The file of CAIRN_CONFIG. It always names the chart's own keys, so that a rollback resets them. */}}

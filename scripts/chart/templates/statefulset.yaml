@@ -152,6 +152,10 @@ spec:
             {{ include "cairn.setting" (list "CAIRN_S3_IDENTITIES_FILE" .Values.s3.identitiesSecretName "/etc/cairn-identities/identities.yaml") }}
             {{ include "cairn.setting" (list "CAIRN_S3_KUBERNETES_AUDIENCE" .Values.s3.kubernetesAudience .Values.s3.kubernetesAudience) }}
             {{ include "cairn.setting" (list "CAIRN_CONSOLE" .Values.console.enabled "1") }}
+            {{ include "cairn.setting" (list "CAIRN_WEBSITE_PORT" (.Values.website).enabled "7108") }}
+            {{- $publicDirs := list }}
+            {{- range $tls.publicSecretNames }}{{ $publicDirs = append $publicDirs (print "/etc/cairn-public/" .) }}{{ end }}
+            - { name: CAIRN_PUBLIC_CERTS, value: {{ join "," $publicDirs | quote }} }
             - { name: CAIRN_S3_BUCKETS, value: {{ join "," .Values.s3.buckets | quote }} }
             - { name: CAIRN_DATA_DIRS, value: {{ join "," $dataDirs | quote }} }
             {{- if .Values.zones.enabled }}
@@ -222,6 +226,9 @@ spec:
             {{- if $tls.secretName }}
             - { name: tls, mountPath: /etc/cairn-tls, readOnly: true }
             {{- end }}
+            {{- range $at, $secret := $tls.publicSecretNames }}
+            - { name: public-{{ $at }}, mountPath: {{ print "/etc/cairn-public/" $secret | quote }}, readOnly: true }
+            {{- end }}
             {{- if .Values.s3.secretName }}
             - { name: s3, mountPath: /etc/cairn-s3, readOnly: true }
             {{- end }}
@@ -248,6 +255,11 @@ spec:
         {{- with $tls.secretName }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- /* A certificate may be issued only once the nodes answer. */}}
+        {{- range $at, $secret := $tls.publicSecretNames }}
+        - name: public-{{ $at }}
+          secret: { secretName: {{ quote $secret }}, defaultMode: 0440, optional: true }
         {{- end }}
         {{- with .Values.s3.secretName }}
         - name: s3

@@ -23,7 +23,11 @@ const IF_NEVER = { "if-match": '"1"' };
 /** These answers say that a key does not work at all. */
 const UNKNOWN_KEY = /<Code>(InvalidAccessKeyId|SignatureDoesNotMatch)</;
 
-type Target = Omit<Cell, "credential"> & { readonly path: string; readonly request: Request };
+type Target = Omit<Cell, "credential"> & {
+  readonly path: string;
+  readonly request: Request;
+  readonly isPage?: true;
+};
 type Tried = { readonly cell: Cell; readonly line: string; readonly isAllowed: boolean };
 
 const contentsByEtag = (): Map<string, string> => new Map();
@@ -64,6 +68,7 @@ export async function checkAccess(life: Life): Promise<void> {
   // An object and its kept copy are one cell, which is allowed if either is.
   for (const { cell, isAllowed } of tried.toSorted((a, b) => +a.isAllowed - +b.isAllowed))
     life.access.record(cell, isAllowed);
+  await checkSites(life);
 }
 
 async function tryAll(life: Life): Promise<Tried[]> {
@@ -75,6 +80,7 @@ async function tryAll(life: Life): Promise<Tried[]> {
     tried.push(...(await tryEach(east, credential, isToken ? keyTargets() : targets)));
     if (credential.secret !== null) continue;
     tried.push(...(await tryEach(east, credential, keyTargets())));
+    tried.push(...(await tryEach(east, credential, pageTargets(targets))));
     if (west)
       tried.push(...(await tryEach(west, credential, await targetsAt(life, west, ["docs"]))));
   }
@@ -84,9 +90,9 @@ async function tryAll(life: Life): Promise<Tried[]> {
 async function tryEach(site: Site, credential: Credential, targets: Target[]): Promise<Tried[]> {
   const { secret, word } = credential;
   let unknownKey: Answer | null = null;
-  const tryOne = async ({ path, request, ...rest }: Target): Promise<Tried[]> => {
+  const tryOne = async ({ path, request, isPage, ...rest }: Target): Promise<Tried[]> => {
     const isStore = rest.place.startsWith("kv:");
-    const url = `${site.url(isStore ? "admin" : "s3")}/${path}`;
+    const url = `${site.url(isStore ? "admin" : isPage ? "website" : "s3")}/${path}`;
     const answer =
       unknownKey ??
       (await (typeof secret === "string"
@@ -116,6 +122,36 @@ const target = (action: Action, place: string, path: string, request: Request = 
   path,
   request,
 });
+
+/** The same reads on the website port. */
+const pageTargets = (targets: readonly Target[]): Target[] =>
+  targets
+    .filter(({ action }) => action === "read")
+    .map(({ path, request, ...rest }) => {
+      const [bucket, ...names] = path.split("/");
+      const headers = { ...request.headers, host: `${bucket}.localhost` };
+      return { ...rest, path: names.join("/"), request: { headers }, isPage: true };
+    });
+
+/** A site is there if a line has turned it on, and its error page shows nothing that the S3 port refuses. */
+async function checkSites(life: Life): Promise<void> {
+  for (const [name, { isSite }] of life.notes.buckets) {
+    const [url, host] = [`${life.east.url("website")}/none`, `${name}.localhost`];
+    const answer = await sendS3(null, url, { headers: { host } });
+    if (isUnavailable(answer)) continue;
+    const line = `request '' '${url}' -H 'host: ${host}'`;
+    const isThere = !String(answer.body).includes("NoSuchWebsiteConfiguration");
+    if (isSite === true && !isThere)
+      life.fail(life.promiseOfData, "a website is gone", `${name} is no website`, line, [name]);
+    if (isSite === false && isThere)
+      life.fail("access", "a website is back", `${name} is a website`, line, [name]);
+    const content = answer.headers.get("x-amz-meta-content");
+    const isPublic = (seen: { cell: Cell; isAllowed: boolean }): boolean =>
+      seen.isAllowed && seen.cell.credential.secret === null && seen.cell.content === content;
+    if (content !== null && !life.access.seen.values().some(isPublic))
+      life.fail("access", "an error page is private", `${name} shows ${content}`, line, [name]);
+  }
+}
 
 const keyTargets = (): Target[] =>
   KEY_PREFIXES.flatMap((prefix) => [

@@ -19,6 +19,20 @@ function reopenAsSaved({ access, backups }: Life, prefix: string): void {
     if (isAllowed && cell.place.startsWith(prefix)) access.record(cell, true);
 }
 
+/** A restored bucket is a website if it was one then, and in each later backup that has it. */
+function isSiteAfter(
+  { backups }: Life,
+  { number }: Pick<Backup, "number">,
+  name: string,
+): boolean | null {
+  const [then, ...later] = backups
+    .filter((each) => each.number >= number)
+    .flatMap(({ notes }) => notes.buckets.get(name) ?? []);
+  return then?.isSite === true && later.some(({ isSite }) => isSite !== true)
+    ? null
+    : (then?.isSite ?? null);
+}
+
 async function restoreCluster(life: Life, dice: Dice): Promise<void> {
   const { east, west, access } = life;
   const backup = dice.pick(
@@ -46,6 +60,7 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
   }
   const later = life.notes;
   life.notes = structuredClone(backup.notes);
+  for (const [name, bucket] of life.notes.buckets) bucket.isSite = isSiteAfter(life, backup, name);
   for (const [place, candidates] of later.objects) {
     const saved = life.notes.objects.get(place) ?? [null];
     // The second site sends what is newer than the backup, and deleted objects may reappear.
@@ -107,7 +122,8 @@ export const backupSteps: readonly Step[] = [
       await life.east.must(
         `cairn backup restore ${REPOSITORY} --backup ${number} --only bucket:${name} --as ${target} --timeout 60s`,
       );
-      noteBucket(life, target, { ...structuredClone(bucket), isPublicRead: false });
+      const isSite = isSiteAfter(life, { number }, name);
+      noteBucket(life, target, { ...structuredClone(bucket), isPublicRead: false, isSite });
       reopenAsSaved(life, `${target}/`);
       for (const [place, candidates] of saved.objects)
         if (bucketOf(place) === name)

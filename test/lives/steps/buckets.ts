@@ -3,7 +3,7 @@ import { shellQuote } from "../../../src/engine/base/text.ts";
 import { ANYONE } from "../access-table.ts";
 import { type Dice, needs } from "../dice.ts";
 import type { Life, Step } from "../life.ts";
-import { type Bucket, bucketOf, newBucket, noteObject } from "../notes.ts";
+import { type Bucket, bucketOf, newBucket, noteObject, objectsBelow } from "../notes.ts";
 import { statusOf } from "../promises/health.ts";
 import { isRefused } from "../shell.ts";
 import { pickBucket, pickFolder } from "./objects.ts";
@@ -150,6 +150,30 @@ export const publishingSteps: readonly Step[] = [
       if (isDone) life.access.close({ credential: "a stranger", prefix });
       const bucket = life.notes.buckets.get(prefix.slice(0, -1));
       if (bucket) bucket.isPublicRead = false;
+    },
+  },
+  {
+    name: "turn a website on",
+    commands: ["s3 bucket website"],
+    weight: 0.6,
+    async run(life, dice) {
+      const [name, bucket] = pickNoted(life, dice);
+      needs(await life.has("s3 bucket website"));
+      // A site opens nothing, also not by an error page that is private.
+      const [page] = dice.shuffled("error page", objectsBelow(life.notes, `${name}/`).keys());
+      const error = page === undefined ? "" : ` --error ${page.slice(name.length + 1)}`;
+      const ran = await life.cairn(`s3 bucket website ${name} --host ${name}.life.test${error}`);
+      if (!isRefused(ran)) bucket.isSite = ran.status === 0 || null;
+    },
+  },
+  {
+    name: "turn a website off",
+    commands: ["s3 bucket website"],
+    weight: 0.3,
+    async run(life, dice) {
+      const [name, bucket] = pickNoted(life, dice);
+      needs(bucket.isSite);
+      bucket.isSite = (await life.succeeds(`s3 bucket website ${name} --delete`)) ? false : null;
     },
   },
   {

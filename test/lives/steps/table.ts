@@ -30,7 +30,11 @@ export const OBJECTS: Topic = {
 export const TOPICS: Readonly<Record<string, Topic>> = {
   store: { side: "data", steps: storeSteps, first: ["put a key"] },
   volumes: { side: "data", steps: volumeSteps, first: ["create a volume", "write to a volume"] },
-  publishing: { side: "access", steps: publishingSteps, first: ["create a key"] },
+  publishing: {
+    side: "access",
+    steps: publishingSteps,
+    first: ["create a key", "turn a website on"],
+  },
   keys: { side: "access", steps: keySteps, first: ["create a key"] },
   users: { side: "access", steps: userSteps, first: ["create a user"] },
   restarts: { side: "operation", steps: [...restartSteps, ...settingSteps] },

@@ -185,7 +185,9 @@ test("an import loses, locks and exposes nothing", async () => {
   const setSite = (client: S3Client, website: object) =>
     client.headersOf(putOf("site", "website", jsonToXml("WebsiteConfiguration", website)));
   const siteIn = async (client: S3Client): Promise<string> =>
-    String(Buffer.from(await client.bytes({ method: "GET", path: "site", query: { website: "" } })));
+    String(
+      Buffer.from(await client.bytes({ method: "GET", path: "site", query: { website: "" } })),
+    );
   await old.createBucket(site);
   await setSite(source.client, { IndexDocument: { Suffix: "a.html" }, Hosts: ["www.test"] });
   expect(await differencesAfter("site")).toEqual([]);

@@ -13,13 +13,19 @@ async function openPort() {
   const own = await certify(at("own"), "alpha.example.test");
   const pem = { cert: own.cert, key: own.key };
   const host = { host: "alpha.example.test" };
-  const node = { self: { admin: host, log: host, peer: host }, publicCerts: [at("wild"), at("www")] };
+  const node = {
+    self: { admin: host, log: host, peer: host },
+    publicCerts: [at("wild"), at("www")],
+  };
   const certificates = new PublicCertificates(node, { info() {}, warn() {} });
   const answering = { data: (socket) => void socket.write("hello") };
   const listener = Bun.listen({
     hostname: "127.0.0.1",
     port: 0,
-    socket: { open: (socket) => void startTls(socket, certificates.beside({ pem }), answering), data() {} },
+    socket: {
+      open: (socket) => void startTls(socket, certificates.beside({ pem }), answering),
+      data() {},
+    },
   });
   const close = (): void => {
     listener.stop(true);
@@ -28,35 +34,38 @@ async function openPort() {
   return { at, own, pem, certificates, port: listener.port, [Symbol.dispose]: close };
 }
 
-test.skipIf(!HAS_OPENSSL)("a name gets its certificate, also a late or renewed one (openssl)", async () => {
-  using bench = await openPort();
-  const { at, own, certificates, port } = bench;
-  const shown = async (name: string) => (await knock(port, name)).fingerprint;
-  await certificates.load();
-  expect(await shown("www.example.test")).toBe(own.fingerprint);
-  expect(certificates.status()?.[0]?.fault).toContain("has no fullchain.pem");
-  const wild = await certify(at("wild"), "*.example.test");
-  const www = await certify(at("www"), "example.test", "WWW.example.test");
-  await certificates.load();
-  for (const [name, { fingerprint }] of Object.entries({
-    "www.Example.test": www,
-    "docs.example.test": wild,
-    "a.b.example.test": own,
-    "alpha.example.test": own,
-    "": own,
-  }))
-    expect(await shown(name), name).toBe(fingerprint);
-  const renewed = await certify(at("www"), "www.example.test");
-  await certificates.load();
-  expect(await shown("www.example.test")).toBe(renewed.fingerprint);
-  writeFileSync(at("www/privkey.pem"), wild.key);
-  await certificates.load();
-  expect(await shown("www.example.test")).toBe(renewed.fingerprint);
-  expect(certificates.status()?.map(({ fault }) => fault)).toEqual([
-    null,
-    expect.stringContaining("is not the key of"),
-  ]);
-});
+test.skipIf(!HAS_OPENSSL)(
+  "a name gets its certificate, also a late or renewed one (openssl)",
+  async () => {
+    using bench = await openPort();
+    const { at, own, certificates, port } = bench;
+    const shown = async (name: string) => (await knock(port, name)).fingerprint;
+    await certificates.load();
+    expect(await shown("www.example.test")).toBe(own.fingerprint);
+    expect(certificates.status()?.[0]?.fault).toContain("has no fullchain.pem");
+    const wild = await certify(at("wild"), "*.example.test");
+    const www = await certify(at("www"), "example.test", "WWW.example.test");
+    await certificates.load();
+    for (const [name, { fingerprint }] of Object.entries({
+      "www.Example.test": www,
+      "docs.example.test": wild,
+      "a.b.example.test": own,
+      "alpha.example.test": own,
+      "": own,
+    }))
+      expect(await shown(name), name).toBe(fingerprint);
+    const renewed = await certify(at("www"), "www.example.test");
+    await certificates.load();
+    expect(await shown("www.example.test")).toBe(renewed.fingerprint);
+    writeFileSync(at("www/privkey.pem"), wild.key);
+    await certificates.load();
+    expect(await shown("www.example.test")).toBe(renewed.fingerprint);
+    expect(certificates.status()?.map(({ fault }) => fault)).toEqual([
+      null,
+      expect.stringContaining("is not the key of"),
+    ]);
+  },
+);
 
 test.skipIf(!HAS_OPENSSL)("a public name needs the same client certificate (openssl)", async () => {
   using bench = await openPort();

@@ -32,7 +32,13 @@ export async function knock(
   own?: Pick<Issued, "cert" | "key">,
 ): Promise<{ fingerprint: string; isAnswered: boolean }> {
   const seen = { fingerprint: "", isAnswered: false };
-  const socket = connect({ host: "127.0.0.1", port, servername, rejectUnauthorized: false, ...own });
+  const socket = connect({
+    host: "127.0.0.1",
+    port,
+    servername,
+    rejectUnauthorized: false,
+    ...own,
+  });
   socket.on("secureConnect", () => {
     seen.fingerprint = socket.getPeerCertificate().fingerprint256;
     socket.write("GET / HTTP/1.0\r\n\r\n");

@@ -1,8 +1,10 @@
 /** A bucket's website at the gateway, in this process: its setting, its hosts, and what a visitor gets. */
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
+import fixture from "../../../fixtures/formats/s3-v9-website/rows.json";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { immediateTask } from "../../../src/engine/host/task.ts";
+import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { jsonToXml } from "../../../src/engine/s3/api/buckets/setting-json.ts";
 import { editedWebsite } from "../../../src/engine/s3/api/website/edit.ts";
 import { claimantOf } from "../../../src/engine/s3/metadata/website.ts";
@@ -79,7 +81,9 @@ test("ranges, conditions and HEAD work as for objects, and nothing writes", asyn
   expect(await site.visit("/", { range: "bytes=99-" })).toBe("416");
   expect(await site.visit("/", { "if-none-match": '"e"' })).toBe("304");
   expect(await site.visit("/", { "if-match": '"other"' })).toBe("412");
-  expect(await site.visit("/none", { range: "bytes=0-1", "if-none-match": '"e"' })).toBe("404 404.html");
+  expect(await site.visit("/none", { range: "bytes=0-1", "if-none-match": '"e"' })).toBe(
+    "404 404.html",
+  );
   expect((await site.ask("/none")).headers).not.toHaveProperty("etag");
   const head = await site.ask("/", {}, "HEAD");
   expect([head.status, head.headers["content-length"], head.body]).toEqual([200, "10", undefined]);
@@ -118,7 +122,12 @@ test("a site does not tell which names a condition on tags hides", async () => {
 test("a site takes no credentials, keys or old versions", async () => {
   const site = await publicSite();
   const answer = site.answer.bind(site);
-  site.answer = (request) => answer({ ...request, headers: { ...request.headers, host: "docs.sites.test" }, port: "website" });
+  site.answer = (request) =>
+    answer({
+      ...request,
+      headers: { ...request.headers, host: "docs.sites.test" },
+      port: "website",
+    });
   expect((await site.send(site.root, "GET", "/inner/index.html")).status).toBe(403);
   site.answer = answer;
   const withKey = { "x-amz-server-side-encryption-customer-algorithm": "AES256" };
@@ -136,10 +145,15 @@ test("rules and objects redirect", async () => {
       rule({ KeyPrefixEquals: "old/" }, { ReplaceKeyPrefixWith: "" }),
       rule({ KeyPrefixEquals: "shop" }, { HostName: "shop.test", HttpRedirectCode: "307" }),
       rule({ KeyPrefixEquals: "gone" }, { Protocol: "https", ReplaceKeyWith: "/é?from=x" }),
-      rule({ KeyPrefixEquals: "app/", HttpErrorCodeReturnedEquals: "404" }, { ReplaceKeyPrefixWith: "#!/" }),
+      rule(
+        { KeyPrefixEquals: "app/", HttpErrorCodeReturnedEquals: "404" },
+        { ReplaceKeyPrefixWith: "#!/" },
+      ),
     ],
   });
-  const moved = (value: string) => ({ headers: [{ name: "x-amz-website-redirect-location", value }] });
+  const moved = (value: string) => ({
+    headers: [{ name: "x-amz-website-redirect-location", value }],
+  });
   site.store(["moved", "inner/moved"], moved("https://other.test/a b"));
   site.store(["odd"], moved("javascript:alert(1)"));
   site.store(["app/main.js"]);
@@ -160,9 +174,13 @@ test("rules and objects redirect", async () => {
 });
 
 test("no request chooses the host of a redirect, or gets its text into a page", async () => {
-  const RoutingRules = [{ Condition: { KeyPrefixEquals: "old" }, Redirect: { ReplaceKeyPrefixWith: "" } }];
+  const RoutingRules = [
+    { Condition: { KeyPrefixEquals: "old" }, Redirect: { ReplaceKeyPrefixWith: "" } },
+  ];
   const site = await publicSite({ ...INDEX, RoutingRules });
-  const pieces = "/ // \\ %2F %5C %0A %09 . .. ? # @ : <b> %3Cb%3E evil.test \xe9 %C3%A9".split(" ");
+  const pieces = "/ // \\ %2F %5C %0A %09 . .. ? # @ : <b> %3Cb%3E evil.test \xe9 %C3%A9".split(
+    " ",
+  );
   const text = fc.array(fc.constantFrom(...pieces), { maxLength: 6 }).map((each) => each.join(""));
   await fc.assert(
     fc.asyncProperty(fc.constantFrom("/old", "/"), text, async (start, rest) => {
@@ -185,7 +203,9 @@ test("a host leads to one site, and an unknown one to 404", async () => {
     await site.send(site.root, "PUT", `/${name}`);
   for (const host of ["", "docs", "other.test", "plain.sites.test", "127.0.0.1", "a.".repeat(900)])
     expect(await at(host)).toBe("404");
-  expect(await site.set({ ...INDEX, Hosts: ["www.example.test"] }, "plain")).toBe("WebsiteHostTaken");
+  expect(await site.set({ ...INDEX, Hosts: ["www.example.test"] }, "plain")).toBe(
+    "WebsiteHostTaken",
+  );
   expect(await site.set(INDEX, "www.example.test")).toBe("WebsiteHostTaken");
   expect([await site.set(INDEX, "named.test"), await at("named.test")]).toEqual(["ok", "403"]);
   // S3's own clients know no hosts.
@@ -214,7 +234,10 @@ test("the leader refuses a host that another bucket has claimed on the way", asy
 
 test("a key for one bucket keeps its site's hosts, and takes no other", async () => {
   const site = await publicSite({ ...INDEX, Hosts: ["www.test"] });
-  const [owner, writer] = [site.standalone("owner", ["docs:a"]), site.standalone("writer", ["docs:rwld"])];
+  const [owner, writer] = [
+    site.standalone("owner", ["docs:a"]),
+    site.standalone("writer", ["docs:rwld"]),
+  ];
   const claim = (host: string) => site.set({ ...INDEX, Hosts: [host] }, "docs", owner);
   expect([await claim("www.test"), await claim("other.test")]).toEqual(["ok", "AccessDenied"]);
   expect(await site.set(INDEX, "docs", writer)).toBe("AccessDenied");
@@ -224,7 +247,17 @@ test("a key for one bucket keeps its site's hosts, and takes no other", async ()
 
 test("no site gets a name of the cluster, or another bucket's", async () => {
   const site = await publicSite();
-  for (const host of ["alpha.test", "s3.test", "x.s3.test", "localhost", "x.sites.test", "10.0.0.1", "*.test", "a.test:80", "é.test"])
+  for (const host of [
+    "alpha.test",
+    "s3.test",
+    "x.s3.test",
+    "localhost",
+    "x.sites.test",
+    "10.0.0.1",
+    "*.test",
+    "a.test:80",
+    "é.test",
+  ])
     expect(await site.set({ ...INDEX, Hosts: [host] }), host).toBe("InvalidArgument");
   // A claim may be older than the settings that give its name to the cluster.
   site.configure("website", { ...INDEX, Hosts: ["alpha.test", "x.s3.test", "x.sites.test"] });
@@ -257,7 +290,9 @@ test("a setting reads back as it was put, and a wrong one is refused", async () 
     { ...INDEX, Hosts: Array.from({ length: 21 }, (_, at) => `h${at}.test`) },
   ])
     expect(await site.set(wrong), JSON.stringify(wrong)).toBe("InvalidArgument");
-  expect(await site.set({ IndexDocument: [{ Suffix: "a" }, { Suffix: "b" }] })).toBe("MalformedXML");
+  expect(await site.set({ IndexDocument: [{ Suffix: "a" }, { Suffix: "b" }] })).toBe(
+    "MalformedXML",
+  );
   expect(await read()).toBe(stored);
   expect(await site.code(site.root, "DELETE /docs?website")).toBe("ok");
   expect(await site.code(site.root, "GET /docs?website")).toBe("NoSuchWebsiteConfiguration");
@@ -271,19 +306,44 @@ test("until the upgrade is finalized, nothing about websites is stored", async (
     site.code(site.root, "PUT /docs?policy", {
       body: JSON.stringify(policy(statement("Deny", action, "docs", { Principal: "*" }))),
     });
-  expect([await putPolicy("s3:PutBucketWebsite"), await putPolicy("s3:Put*")]).toEqual(["MalformedPolicy", "ok"]);
+  expect([await putPolicy("s3:PutBucketWebsite"), await putPolicy("s3:Put*")]).toEqual([
+    "MalformedPolicy",
+    "ok",
+  ]);
   site.table.upgrader.requireFinalized = () => {
     throw new Error("not finalized");
   };
-  await expect(site.user("ada", statement("Allow", "s3:DeleteBucketWebsite"))).rejects.toThrow("not finalized");
+  await expect(site.user("ada", statement("Allow", "s3:DeleteBucketWebsite"))).rejects.toThrow(
+    "not finalized",
+  );
+});
+
+test("format 9 of S3: a stored site is served by its host", async () => {
+  const site = new Site();
+  const ops = fixture.map(({ key, value }) => ({
+    op: "put",
+    key: Uint8Array.fromHex(key),
+    value: Uint8Array.fromHex(value),
+  }));
+  addToOverlay(site.master.layer, 1, ops);
+  site.store(["index.html"]);
+  site.bucketPolicy(anyone("Allow", "docs/*"));
+  expect(await site.visit("/", {}, "www.example.test")).toBe("200 index.html");
+  expect(await site.visit("/old/", {}, "www.example.test")).toBe("301 /new/");
 });
 
 test("an edit changes only the parts that it names", () => {
   const RoutingRules = [{ Redirect: { HostName: "b.test" } }];
   const old = { IndexDocument: { Suffix: "a.html" }, ErrorDocument: { Key: "e" }, RoutingRules };
   expect(editedWebsite(null, { error: "/e" })).toEqual({ ...INDEX, ErrorDocument: { Key: "e" } });
-  expect(editedWebsite(old, { hosts: "a.test, b.test" })).toEqual({ ...old, Hosts: ["a.test", "b.test"] });
-  expect(editedWebsite(old, { error: "" })).toEqual({ IndexDocument: old.IndexDocument, RoutingRules });
+  expect(editedWebsite(old, { hosts: "a.test, b.test" })).toEqual({
+    ...old,
+    Hosts: ["a.test", "b.test"],
+  });
+  expect(editedWebsite(old, { error: "" })).toEqual({
+    IndexDocument: old.IndexDocument,
+    RoutingRules,
+  });
   const redirect = { RedirectAllRequestsTo: { HostName: "a.test", Protocol: "https" } };
   expect(editedWebsite(old, { redirectTo: "https://a.test/" })).toEqual(redirect);
   expect(editedWebsite(redirect, { hosts: "" })).toEqual({ ...redirect, Hosts: [] });

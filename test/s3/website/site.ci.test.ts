@@ -56,15 +56,24 @@ async function browse(origin: string): Promise<void> {
   await using page = await browser.newPage();
   await page.goto(origin);
   await page.locator("body[data-ran=yes]").waitFor();
-  expect(await page.locator("h1").evaluate((each) => getComputedStyle(each).color)).toBe("rgb(1, 2, 3)");
+  expect(await page.locator("h1").evaluate((each) => getComputedStyle(each).color)).toBe(
+    "rgb(1, 2, 3)",
+  );
   await page.getByRole("link", { name: "Guide" }).click();
   await page.waitForURL(`${origin}/guide/`);
   for (let number = 0; number <= CHAPTER_COUNT; number++) {
     await page.getByRole("link", { name: "Next" }).click();
     await shows(page, "h1", number < CHAPTER_COUNT ? `Step ${number}` : "Not here");
   }
-  for (const [path, status] of Object.entries({ "/private/": 403, "/private/index.html": 403, "/none": 404 }))
-    expect([(await page.goto(origin + path))?.status(), await page.title()]).toEqual([status, "Not here"]);
+  for (const [path, status] of Object.entries({
+    "/private/": 403,
+    "/private/index.html": 403,
+    "/none": 404,
+  }))
+    expect([(await page.goto(origin + path))?.status(), await page.title()]).toEqual([
+      status,
+      "Not here",
+    ]);
 }
 
 describe.skipIf(CHROMIUM === null || !HAS_OPENSSL)("a website (chromium, openssl, curl)", () => {
@@ -98,14 +107,22 @@ describe.skipIf(CHROMIUM === null || !HAS_OPENSSL)("a website (chromium, openssl
     expect(on.stdout).toContain(`${siteAt(0)}/`);
     expect(on.stderr).toContain("nothing in site is public yet");
     expect(await curl(siteAt(0))).toContain("403 AccessDenied");
-    const Statement = [{ Effect: "Deny", Principal: "*", Action: "s3:GetObject", Resource: "arn:aws:s3:::site/private/*" }];
+    const Statement = [
+      {
+        Effect: "Deny",
+        Principal: "*",
+        Action: "s3:GetObject",
+        Resource: "arn:aws:s3:::site/private/*",
+      },
+    ];
     await Bun.write(at("policy.json"), JSON.stringify({ Statement }));
     await must(`s3 bucket policy site ${at("policy.json")}`);
     await must(/`cairn (.*?)`/.exec(on.stderr)![1]!);
     expect(await must("s3 access site")).toContain(`also a website: ${siteAt(0)}/`);
   });
 
-  test("Chromium browses it by its own name, and its private folder is refused", () => browse(siteAt(1)));
+  test("Chromium browses it by its own name, and its private folder is refused", () =>
+    browse(siteAt(1)));
 
   test("the port serves nothing else", async () => {
     const statusOf = (path: string, ...words: string[]) =>
@@ -146,7 +163,8 @@ describe.skipIf(CHROMIUM === null || !HAS_OPENSSL)("a website (chromium, openssl
   });
 
   test("a restored bucket has its site again, and its hosts only under its own name", async () => {
-    const settingOf = async (bucket: string) => JSON.parse(await must(`s3 bucket website ${bucket} --json`)).website;
+    const settingOf = async (bucket: string) =>
+      JSON.parse(await must(`s3 bucket website ${bucket} --json`)).website;
     const saved = await settingOf("site");
     await Bun.write(at("passphrase"), "a long passphrase");
     const repository = `${at("backups")} --passphrase-file ${at("passphrase")}`;
@@ -156,7 +174,10 @@ describe.skipIf(CHROMIUM === null || !HAS_OPENSSL)("a website (chromium, openssl
     await must("s3 bucket delete site --force --yes");
     await must("s3 bucket website drill --host example.test");
     const restored = await cairn(`backup restore ${repository} --only bucket:site`);
-    expect(restored).toMatchObject({ status: 0, stderr: expect.stringContaining("without the host example.test") });
+    expect(restored).toMatchObject({
+      status: 0,
+      stderr: expect.stringContaining("without the host example.test"),
+    });
     expect(await settingOf("site")).toEqual({ ...saved, Hosts: ["www.example.test"] });
   });
 
