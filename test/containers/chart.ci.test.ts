@@ -13,6 +13,7 @@ import { helmTest, ofKind, parse, type Resource, render } from "./rendered-chart
 
 const EVERYTHING = [
   "tokens.admin=true,console.enabled=true,nbd.enabled=true,zones.enabled=true",
+  "website.enabled=true,tls.publicSecretNames={www}",
   "s3.kubernetesAudience=cairn,s3.secretName=key,s3.identitiesSecretName=users,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
   "tls.secretName=tls,tls.clientCaPorts={admin,nbd},config.s3.gcGraceMs=604800000",
   "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,restore.enabled=true",
