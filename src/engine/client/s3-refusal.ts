@@ -55,6 +55,10 @@ const HINTS: ReadonlyMap<unknown, string> = new Map([
   ],
   ["ExpiredToken", "the temporary key has expired: get a new one, or unset AWS_SESSION_TOKEN"],
   ["InvalidToken", "AWS_SESSION_TOKEN does not belong to this key: unset it"],
+  [
+    "WebsiteHostTaken",
+    "take the host from the other bucket first: `cairn s3 bucket website BUCKET --host NAME` names those that stay",
+  ],
 ]);
 
 /** With these statuses, a node's other ports answer a request for S3. */
