@@ -289,6 +289,9 @@ test("variables set the ports and the domain, and CAIRN_CONSOLE=0 closes a store
     "[::]:9001",
   );
   expect(await start({ ...ports, CAIRN_CONSOLE: "0" })).not.toHaveProperty("listen.console");
+  expect(await start({ CAIRN_WEBSITE_PORT: "9003" })).toHaveProperty("listen.website", "[::]:9003");
+  expect(await start({})).toHaveProperty("listen.website");
+  expect(await start({ CAIRN_WEBSITE_PORT: "" })).not.toHaveProperty("listen.website");
   expect(await start({ CAIRN_ADMIN_PORT: "8100" })).toHaveProperty(
     "member.0.admin",
     "127.0.0.2:8100",

@@ -83,7 +83,9 @@ export function adaptSettings(
   if (settings.encryption?.includes("aws:kms"))
     notes.push("its default encryption uses a key of Cairn instead of the KMS");
   if (settings.website !== undefined && settings.policy === undefined)
-    notes.push("its website serves only public objects; `cairn s3 bucket public` publishes them");
+    notes.push(
+      "its website serves only public objects; `cairn s3 bucket public BUCKET` publishes them",
+    );
   if (!isMinio || settings.policy === undefined) return { wanted, notes };
   // MinIO asks a bucket's policy only about anonymous requests. Cairn would grant a named key its rights.
   const policy = JSON.parse(settings.policy);
