@@ -13,6 +13,7 @@ import { helmTest, ofKind, parse, type Resource, render } from "./rendered-chart
 
 const EVERYTHING = [
   "tokens.admin=true,console.enabled=true,nbd.enabled=true,zones.enabled=true",
+  "website.enabled=true,tls.publicSecretNames={www}",
   "s3.kubernetesAudience=cairn,s3.secretName=key,s3.identitiesSecretName=users,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
   "tls.secretName=tls,tls.clientCaPorts={admin,nbd},config.s3.gcGraceMs=604800000",
   "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,restore.enabled=true",
@@ -304,6 +305,33 @@ helmTest("the Service takes another name and port, and the Ingress follows (helm
   const refusalOf = (values: string) => render(values).catch(({ stderr }) => String(stderr));
   expect(await refusalOf("service.s3Port=7102")).toContain("is the port of admin");
   expect(await refusalOf("ingress.consoleHosts={a.test}")).toContain("needs console.enabled");
+});
+
+helmTest("websites get their port, their certificates and hosts of their own (helm)", async () => {
+  const values = "website.enabled=true,ingress.websiteHosts={www.test},tls.publicSecretNames={www}";
+  const all = await render(values);
+  const node = nodeOf(all);
+  expect(node["env"]).toContainEqual({ name: "CAIRN_WEBSITE_PORT", value: "7108" });
+  expect(node["env"]).toContainEqual({
+    name: "CAIRN_PUBLIC_CERTS",
+    value: "/etc/cairn-public/www",
+  });
+  expect(node["volumeMounts"]).toContainEqual(
+    expect.objectContaining({ mountPath: "/etc/cairn-public/www" }),
+  );
+  const [rule] = ofKind(all, "Ingress")["spec"].rules;
+  expect([rule.host, rule.http.paths[0].backend.service.port]).toEqual([
+    "www.test",
+    { name: "website" },
+  ]);
+  expect(nodeOf(await render(NOTHING))["env"]).toContainEqual({
+    name: "CAIRN_WEBSITE_PORT",
+    value: "",
+  });
+  const refusalOf = (more: string) =>
+    render(`${values},${more}`).catch(({ stderr }) => String(stderr));
+  expect(await refusalOf("website.enabled=false")).toContain("needs website.enabled");
+  expect(await refusalOf("ingress.s3Hosts={www.test}")).toContain("also a host of S3");
 });
 
 test("the chart has no link, so a copy of its folder is whole", async () => {

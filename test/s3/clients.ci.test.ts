@@ -45,13 +45,15 @@ async function passes(script: string): Promise<void> {
   expect(status === 0 ? "" : `exit ${status}\n${output}`).toBe("");
 }
 
-test.skipIf(Bun.which("aws") === null)("aws CLI: sync up, copy, sync down, remove", () =>
+test.skipIf(Bun.which("aws") === null)("aws CLI: sync up, copy, sync down, website, remove", () =>
   passes(`
     aws --endpoint-url $A s3 mb s3://aws-cli
     aws --endpoint-url $B s3 sync source s3://aws-cli/up --quiet
     aws --endpoint-url $C s3 mv s3://aws-cli/up s3://aws-cli/moved --recursive --quiet
     aws --endpoint-url $A s3 sync s3://aws-cli/moved aws-out --quiet
     diff -r source aws-out
+    aws --endpoint-url $A s3 website s3://aws-cli --index-document index.html --error-document 404.html
+    aws --endpoint-url $C s3api get-bucket-website --bucket aws-cli | grep 404.html
     aws --endpoint-url $B s3 rb s3://aws-cli --force`),
 );
 

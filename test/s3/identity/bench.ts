@@ -31,6 +31,7 @@ export class Bench {
   signIn: object | undefined;
   /** The record of requests, if a test gives the gateway one. */
   requests: object | undefined;
+  sites: object | undefined;
   /** Why the last request was denied access. */
   denial: AccessRefusal | null = null;
   acls = new AclDefaults({ areOn: false, isServer: false, onClosed() {} });
@@ -138,6 +139,7 @@ export class Bench {
       ...{ name: "a", reads: "linearizable", domain: null, signatureV2: true, minio: this.minio },
       signIn: this.signIn,
       requests: this.requests,
+      sites: this.sites,
       acls: this.acls,
       logAccess: (message, fields) => this.lines.push({ message, ...fields }),
       health: () => ({ ready: true }),

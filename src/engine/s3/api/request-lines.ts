@@ -1,16 +1,16 @@
 /**
  * Describes an answered request as lines of the record of requests (docs/reference/requests.md). They take
- * nothing from the query, and from the headers only the sizes, the user agent and a copy's source.
+ * nothing from the query, and from the headers only the sizes, the user agent, a site's host and a copy's
+ * source.
  */
 import {
-  detailOf,
   type LineKind,
   lineDuration,
   type NewLine,
   type RequestSink,
 } from "../../requests/line.ts";
 import type { S3Error } from "../protocol/errors.ts";
-import { copySourceOf, type S3Response } from "../protocol/request.ts";
+import { copySourceOf, hostNameOf, type S3Response } from "../protocol/request.ts";
 import { DeniedByRule, ruleOf } from "./access/decision.ts";
 import { reasonOf } from "./auth/access-lines.ts";
 import type { S3Call } from "./call.ts";
@@ -103,11 +103,13 @@ export function addRequestLines(sink: RequestSink, visit: Visit, answered: Answe
     owner: call === null ? undefined : ownerOf(call),
     method,
     operation: isAdmin ? `Admin ${call?.key.replace(/^admin\/v\d\//, "")}` : operation,
-    bucket: isAdmin ? call?.query.get("bucket") : visit.target?.bucket || undefined,
-    object: isAdmin ? undefined : call?.objectKey || visit.target?.key || undefined,
+    bucket: isAdmin
+      ? call?.query.get("bucket")
+      : call?.bucketName || visit.target?.bucket || undefined,
+    object: isAdmin ? undefined : call?.objectKey || call?.key || visit.target?.key || undefined,
     version: response.headers["x-amz-version-id"] ?? call?.responseHeaders["x-amz-version-id"],
     status: response.status,
-    detail: source && detailOf([["from", source]]),
+    detail: request.port === "website" ? `host=${hostNameOf(request)}` : source && `from=${source}`,
     agent: headers.get("user-agent")?.slice(0, AGENT_LENGTH_MAX),
     bytesIn: countIn(headers.get("x-amz-decoded-content-length") ?? headers.get("content-length")),
     bytesOut:
