@@ -29,6 +29,9 @@ tokens:
   # The key `log-token`. Without it, any pod may add entries to the log.
   log: true
 
+# A Secret with the key `seal-key`, which seals the secrets on the nodes' disks.
+sealKeySecretName: ""
+
 s3:
   # A Secret with the keys `access-key` and `secret-key`.
   secretName: ""

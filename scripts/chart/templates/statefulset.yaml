@@ -124,6 +124,9 @@ spec:
             - { name: CAIRN_{{ upper $token }}_TOKEN_FILE, value: /etc/cairn/{{ $token }}-token }
             {{- end }}
             {{- end }}
+            {{- if .Values.sealKeySecretName }}
+            - { name: CAIRN_SEAL_KEY_FILE, value: /etc/cairn-seal/seal-key }
+            {{- end }}
             {{- if $tls.auto }}
             - { name: CAIRN_TLS, value: auto }
             {{- end }}
@@ -222,6 +225,9 @@ spec:
             {{- if $tls.secretName }}
             - { name: tls, mountPath: /etc/cairn-tls, readOnly: true }
             {{- end }}
+            {{- if .Values.sealKeySecretName }}
+            - { name: seal, mountPath: /etc/cairn-seal, readOnly: true }
+            {{- end }}
             {{- if .Values.s3.secretName }}
             - { name: s3, mountPath: /etc/cairn-s3, readOnly: true }
             {{- end }}
@@ -247,6 +253,10 @@ spec:
         {{- end }}
         {{- with $tls.secretName }}
         - name: tls
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with .Values.sealKeySecretName }}
+        - name: seal
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
         {{- end }}
         {{- with .Values.s3.secretName }}

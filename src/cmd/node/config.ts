@@ -24,11 +24,12 @@ export const configShow = command({
   examples: ["cairn config show --dir ./cluster/a --origin"],
   async run(ctx) {
     const { loadNode } = await import("../../engine/config/config.ts");
+    const { SECRET_SETTING } = await import("../../engine/config/seal/texts.ts");
     const { settings } = await loadNode(resolve(ctx.options.dir ?? (await folderOf(ctx.cluster))));
     const isShown = ctx.options.origin;
     const shown = settings.map(({ key, value, origin }) => ({
       key,
-      value: /(Token|secretKey|^webhook.*endpoint)$/.test(key) ? '"…"' : value,
+      value: SECRET_SETTING.test(key) ? '"…"' : value,
       origin,
     }));
     const rows = shown.map(({ key, value, origin }) => ({

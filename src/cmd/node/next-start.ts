@@ -28,6 +28,7 @@ export async function previewNextStart(
     options["s3-access-key-file"],
     options["s3-secret-key-file"],
     options["s3-identities-file"],
+    settings.seal?.source?.kind === "file" ? settings.seal.source.name : undefined,
   ];
   const readAgain = async (): Promise<StartSettings> => {
     const given = await startSettingsOf(options);

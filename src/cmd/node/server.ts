@@ -57,8 +57,8 @@ export const serverCommand = command({
     const translation = await read();
     const call = parseCommandLine(translation.words, [nodeRun]);
     invariant(call.kind === "run", "the translation is a command");
-    const { hasNoConsole } = translation;
-    const options = { ...(call.options as RunContext["options"]), hasNoConsole };
+    const { hasNoConsole, sealKeyVariable } = translation;
+    const options = { ...(call.options as RunContext["options"]), hasNoConsole, sealKeyVariable };
     await runNode(contextWith(ctx, { options }), translation, read);
   },
 });

@@ -81,6 +81,8 @@ export const startOptions = [
   text("admin-token-file", "FILE", "an admin token that is not the secret"),
   text("read-token-file", "FILE", "the token for status and metrics"),
   text("log-token-file", "FILE", "the token for adding log entries"),
+  text("seal-key-file", "FILE", "a key from outside the directory, which seals the node's secrets"),
+  text("seal-key-command", "COMMAND", "instead of that file: a shell command that prints the key"),
   localUsersOption,
   { ...logOriginOption, hasVariable: true },
   { ...logKindOption, hasVariable: true },
@@ -120,6 +122,8 @@ export const startOptions = [
 
 type Options = Context<typeof startOptions>["options"] & {
   readonly hasNoConsole?: boolean;
+  /** The variable that holds the seal key, in place of CAIRN_SEAL_KEY. */
+  readonly sealKeyVariable?: string | undefined;
   /** The variables to read in place of this process's. */
   readonly variables?: NodeJS.ProcessEnv;
 };
@@ -281,6 +285,13 @@ export async function startSettingsOf(typed: Options): Promise<StartSettings> {
       "--single and --peers exclude each other: leave out --single (CAIRN_SINGLE) to let the cluster grow",
     );
   const dir = resolveDirOption("--dir", options.dir);
+  const { readSealSetting } = await import("../../engine/config/seal/setting.ts");
+  const seal = readSealSetting(dir, {
+    file: options["seal-key-file"],
+    command: options["seal-key-command"],
+    variable: options.sealKeyVariable,
+    env: variablesOf(options),
+  });
   const file = options.config ? await readConfigValues(options.config) : {};
   const empty = emptyVariablesOf(options);
   const judgement = judgeEmptyVariables(empty, {
@@ -312,6 +323,7 @@ export async function startSettingsOf(typed: Options): Promise<StartSettings> {
     listenHost: listen === undefined ? null : parseListenHost(listen),
     ports: portsOf(isClosed ? { ...options, "console-port": undefined } : options),
     values,
+    seal,
     emptyVariables: judgement.verdicts,
     isListenVariableEmpty: listen === undefined && variablesOf(options)["CAIRN_LISTEN"] === "",
   };

@@ -46,6 +46,7 @@ export function statusLines(overview: OverviewAnswer): string[] {
     "",
     ...zoneLines(overview),
     ...(console === undefined ? [] : [escapeLine(`console: ${console}/`)]),
+    escapeLine(sealLine(nodes)),
     `last backup: ${backupAge(overview)}`,
     ...(scrubs.length === 0 ? [] : [escapeLine(`last scrub: ${scrubs.join(", ")}`)]),
     ...(overview.awaitsFinalize ? [FINALIZE_REMINDER] : []),
@@ -54,6 +55,17 @@ export function statusLines(overview: OverviewAnswer): string[] {
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
     ...problems.map((problem) => `- ${escapeLine(problem)}`),
   ];
+}
+
+function sealLine(nodes: OverviewAnswer["nodes"]): string {
+  const groups = Map.groupBy(nodes, ({ sealKeyId }) => {
+    if (sealKeyId === undefined) return "unknown";
+    return sealKeyId === null ? "not sealed" : `sealed with key ${sealKeyId}`;
+  });
+  const parts = [...groups].map(
+    ([state, all]) => `${state} on ${all.map(({ id }) => id).join(", ")}`,
+  );
+  return `secrets: ${parts.join("; ")}`;
 }
 
 function zoneLines({ zones = [], nodes }: OverviewAnswer): string[] {

@@ -178,6 +178,7 @@ export const nodeStatus = {
     certificateExpires: orNull(text),
     listen: { s3: orNull(text) },
     oldTokens: texts,
+    sealKeyId: optional(orNull(text)),
     clientCaPorts: texts,
     /** The state of the cluster's own TLS authority on this node, or null without `tls.auto`. */
     authority: optional(orNull(oneOf("provisional", "rotating", "settled"))),
@@ -266,6 +267,7 @@ export const overviewSchema = {
     sync: orNull({ percent: number }),
     disk: optional(orNull({ freeBytes: number, totalBytes: number })),
     disks: optional(list(dataDisk)),
+    sealKeyId: optional(orNull(text)),
   }),
   s3: optional(
     orNull({ coding: optional(orNull(codingSummary)), lossesSurvived: optional(number) }),
@@ -340,6 +342,7 @@ export const machineSchema = {
     dropsLargePackets: flag,
   }),
   exposedFiles: list({ path: text, mode: text }),
+  filesToSeal: optional(texts),
   /** The client ports that are not on loopback. */
   openPorts: list({ name: text, address: text }),
   hasTls: flag,

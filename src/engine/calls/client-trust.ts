@@ -6,6 +6,7 @@ import { X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { RELAY_HEADER, RELAY_PATH } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
+import { readOpened } from "../config/seal/texts.ts";
 import type { NodeTokens, TlsFiles } from "../config/security-config.ts";
 import { LOOPBACK_HOST } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
@@ -239,7 +240,7 @@ async function readCa(path: string): Promise<string> {
 async function readIdentity(certPath: string, keyPath: string): Promise<Identity> {
   try {
     const cert = await readText(certPath, PEM_LIMIT);
-    const identity = { cert, key: await readText(keyPath, PEM_LIMIT) };
+    const identity = { cert, key: await readOpened(keyPath, PEM_LIMIT) };
     createSecureContext(identity);
     return identity;
   } catch (cause) {

@@ -17,6 +17,7 @@ import { fieldsOf, type JsonFields } from "../calls/http-answer.ts";
 import { MISSING_INTERMEDIATE } from "../calls/request-failures.ts";
 import { autoTlsPaths } from "../config/auto-tls-files.ts";
 import type { NodeConfig } from "../config/config.ts";
+import { openText } from "../config/seal/texts.ts";
 import { tokenRotations, tokensInFile, urlOf } from "../config/security-config.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { withNodeNames } from "../operations/statuses.ts";
@@ -367,7 +368,7 @@ async function securityIn(
     .catch((): JsonFields => ({}));
   const setting = (section: string, key: string): string | null => {
     const value = fieldsOf(config[section])[key];
-    return typeof value === "string" ? value : null;
+    return typeof value === "string" ? openText(join(dir, CONFIG_FILE), value) : null;
   };
   const path = (key: string): string | null => {
     const value = setting("tls", key);
@@ -395,11 +396,11 @@ async function securityIn(
 
 /** Reads a cluster from one node's config, which lists all members and has the token that they share. */
 async function fromNodeFolder(dir: string): Promise<FoundCluster> {
-  const { loadNode } = await import("../config/config.ts");
+  const { loadForCommand } = await import("../config/seal/for-command.ts");
   const { logVkey } = await import("../log/api/reads.ts");
   const { mustNotAwaitCluster } = await import("../config/first-wait.ts");
   await mustNotAwaitCluster(dir);
-  const node = await loadNode(dir);
+  const node = await loadForCommand(dir);
   const nodes = node.members.map(({ name, admin, log }) => ({
     id: name,
     admin: urlOf(node, admin),

@@ -5,8 +5,10 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { AuthoritySeeds } from "../operations/authority.ts";
-import { KEY_FILE_LIMIT, readText } from "../os/read-whole.ts";
+import { KEY_FILE_LIMIT } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
+import { sealKeyOfDir } from "./seal/keys.ts";
+import { readOpened, sealText } from "./seal/texts.ts";
 
 export const AUTO_TLS_FOLDER = "tls-auto";
 /** QEMU and libnbd look for an authority under this name. */
@@ -33,7 +35,7 @@ export function seedsIn(list: readonly string[]): AuthoritySeeds | null {
 }
 
 export const readSeeds = (dir: string): Promise<AuthoritySeeds | null> =>
-  readText(autoTlsPaths(dir).seeds, KEY_FILE_LIMIT).then(
+  readOpened(autoTlsPaths(dir).seeds, KEY_FILE_LIMIT).then(
     (text) => seedsIn(text.trim().split("\n")),
     () => null,
   );
@@ -44,7 +46,8 @@ export async function writeAutoFile(
   text: string,
 ): Promise<void> {
   await mkdir(join(dir, AUTO_TLS_FOLDER), { recursive: true, mode: 0o755 });
-  await replaceFile(autoTlsPaths(dir)[file], text, file === "ca" ? 0o644 : 0o600);
+  const stored = file === "ca" ? text : sealText(sealKeyOfDir(dir), text);
+  await replaceFile(autoTlsPaths(dir)[file], stored, file === "ca" ? 0o644 : 0o600);
 }
 
 export const writeSeeds = (dir: string, seeds: AuthoritySeeds): Promise<void> =>

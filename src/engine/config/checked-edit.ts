@@ -12,7 +12,7 @@ export type ConfigValues = Readonly<Record<string, TomlTable>>;
 
 const FILE = "config.toml";
 /** Matches comments, and TOML's four kinds of string, which may contain a `#`. */
-const STRING_OR_COMMENT =
+export const STRING_OR_COMMENT =
   /"""(?:\\[\s\S]|[^\\])*?"{3,5}|'''[\s\S]*?'{3,5}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|#[^\r\n]*/g;
 
 /**

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { equalBytes } from "../base/bytes.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { secretIdOf } from "../s3/policy/keys.ts";
-import { createSeedFile, readSeedFile, seedFileText } from "./identity-file.ts";
+import { createSeedFile, readSeedFile, storedSeedText } from "./identity-file.ts";
 
 export const SECRET_FILE = "cluster.secret";
 
@@ -22,7 +22,7 @@ export const ensureSecret = (dir: string, secret?: Uint8Array): Uint8Array =>
   readSecret(dir) ?? createSeedFile(join(dir, SECRET_FILE), secret);
 
 export const writeSecret = (path: string, secret: Uint8Array): Promise<void> =>
-  replaceFile(path, seedFileText(secret), 0o600);
+  replaceFile(path, storedSeedText(path, secret), 0o600);
 
 /**
  * Replaces the cluster secret. If the previous secret is not in `older`, it may be the only copy, so it

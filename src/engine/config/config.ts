@@ -27,6 +27,8 @@ import { DEFAULT_LAYOUT, PROCESS_LAYOUTS, type ProcessLayout } from "./process-l
 import { type PublishConfig, readPublishConfig } from "./publish-config.ts";
 import { readRunning } from "./running.ts";
 import { readS3Config, type S3Config } from "./s3-config.ts";
+import { sealKeyOfDir } from "./seal/keys.ts";
+import { openConfig, sealConfig } from "./seal/texts.ts";
 import { type NodeTokens, readTls, readTokens, type TlsFiles } from "./security-config.ts";
 import {
   choiceSchema,
@@ -170,7 +172,7 @@ export type NodeSettings = Omit<NodeConfig, "seed" | "merge"> & {
 
 /** Reads and validates a node's directory. `text`, if given, is used instead of its config file. */
 export async function loadNode(dir: string, text?: string): Promise<NodeConfig> {
-  const file = new TomlFile(join(dir, CONFIG_FILE), text ?? (await readConfig(dir)));
+  const file = openedFile(join(dir, CONFIG_FILE), text ?? (await readStoredText(dir)));
   const settings = settingsIn(dir, file);
   const { self, merge } = settings;
   const seed = readSeedFile(join(dir, IDENTITY_FILE));
@@ -189,7 +191,10 @@ export const parseNodeSettings = (
   dir: string,
   text: string,
   name = join(dir, CONFIG_FILE),
-): NodeSettings => settingsIn(dir, new TomlFile(name, text));
+): NodeSettings => settingsIn(dir, openedFile(name, text));
+
+const openedFile = (name: string, text: string): TomlFile =>
+  new TomlFile(name, openConfig(name, text));
 
 export const loadSettings = async (dir: string): Promise<NodeSettings> =>
   parseNodeSettings(dir, await readConfig(dir));
@@ -540,7 +545,15 @@ export function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
   return seed;
 }
 
-export async function readConfig(dir: string): Promise<string> {
+/** Reads the text of `config.toml`, with its sealed values opened. */
+export const readConfig = async (dir: string): Promise<string> =>
+  openConfig(join(dir, CONFIG_FILE), await readStoredText(dir));
+
+/** The text to write as `config.toml`, whose secret values are sealed if the directory is. */
+export const storedConfigText = (dir: string, text: string): string =>
+  sealConfig(sealKeyOfDir(dir), join(dir, CONFIG_FILE), text);
+
+export async function readStoredText(dir: string): Promise<string> {
   const path = join(dir, CONFIG_FILE);
   try {
     return await readText(path, CONFIG_LIMIT);

@@ -11,6 +11,7 @@ import { SECRET_FILE } from "./cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "./config.ts";
 import { FIRST_WAIT_FILE } from "./first-wait.ts";
 import { NOT_STARTED_FILE } from "./not-started.ts";
+import { SEAL_FILE } from "./seal/record.ts";
 import { POLICY_FILE } from "./witness-config.ts";
 
 /** An empty marker file, which records that the directory has run as a single-node cluster. */
@@ -51,7 +52,13 @@ export function nodeDirContents({
   const certificates = inside(tls?.cert, tls?.ca, tls?.clientCert, tls?.clientCa);
   return {
     secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
-    plain: [SINGLE_NODE_MARKER, RECEIPT_KEYS_FILE, mergeFilePath(merge, "latch"), ...certificates],
+    plain: [
+      SEAL_FILE,
+      SINGLE_NODE_MARKER,
+      RECEIPT_KEYS_FILE,
+      mergeFilePath(merge, "latch"),
+      ...certificates,
+    ],
     rewritten: [
       "store",
       "accepts.0",

@@ -24,8 +24,11 @@ import { dirname } from "node:path";
 import { fromHex, fromUtf8, toHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { random } from "../os/random.ts";
+import { KEY_FILE_LIMIT } from "../os/read-whole.ts";
 import { syncFolderNow } from "../store/os/file-system.ts";
 import { keyPairOf, publicKeyText, SEED_BYTES } from "../wire/identity.ts";
+import { sealKeyOfDir } from "./seal/keys.ts";
+import { openText, sealText } from "./seal/texts.ts";
 
 const GROUP_MODE = 0o070;
 const OTHERS_MODE = 0o007;
@@ -42,13 +45,15 @@ export function forbiddenModeOf(path: string, gid: number): number {
   return isPodGroup ? OTHERS_MODE : GROUP_MODE | OTHERS_MODE;
 }
 
-export const seedFileText = (seed: Uint8Array): string =>
+const seedFileText = (seed: Uint8Array): string =>
   `${toHex(seed)}\n${publicKeyText(keyPairOf(seed).publicKey)}\n`;
-const FILE_BYTES = seedFileText(new Uint8Array(SEED_BYTES)).length;
+/** The text to write at `path`, which is sealed if its directory is. */
+export const storedSeedText = (path: string, seed: Uint8Array): string =>
+  sealText(sealKeyOfDir(dirname(path)), seedFileText(seed));
 
 /**
- * Reads a key file's seed. Throws NOT_FOUND, IDENTITY_MODE if its permissions are too open, or
- * IDENTITY_CORRUPT if it is not what `createSeedFile` writes.
+ * Reads a key file's seed. Throws NOT_FOUND, IDENTITY_MODE if its permissions are too open, SEAL_KEY,
+ * or IDENTITY_CORRUPT if it is not what `createSeedFile` writes.
  */
 export function readSeedFile(path: string): Uint8Array {
   const file = openFile(path);
@@ -58,7 +63,7 @@ export function readSeedFile(path: string): Uint8Array {
     if (!stat.isFile()) throw new EngineError("IDENTITY_CORRUPT", `${path} is not a regular file`);
     if ((mode & forbiddenModeOf(path, stat.gid)) !== 0)
       throw new EngineError("IDENTITY_MODE", `${path} has mode ${octal(mode)}, expected 0600`);
-    const raw = new Uint8Array(FILE_BYTES + 1);
+    const raw = new Uint8Array(KEY_FILE_LIMIT.bytesMax);
     const length = readSync(file, raw, 0, raw.length, 0);
     return seedOf(path, raw.subarray(0, length));
   } finally {
@@ -73,11 +78,11 @@ export function setSeedAside(path: string): void {
 
 /** Creates a seed file of mode 0600, atomically and durably. Throws NODE_EXISTS if the file exists. */
 export function createSeedFile(path: string, seed: Uint8Array = random(SEED_BYTES)): Uint8Array {
+  const raw = utf8(storedSeedText(path, seed));
   const draft = `${path}.${process.pid}`;
   const file = createFile(draft);
   try {
     fchmodSync(file, 0o600);
-    const raw = utf8(seedFileText(seed));
     for (let at = 0; at < raw.length;) at += writeSync(file, raw, at);
     fsyncSync(file);
   } finally {
@@ -113,6 +118,7 @@ function seedOf(path: string, raw: Uint8Array): Uint8Array {
   } catch (cause) {
     throw damaged(cause);
   }
+  text = openText(path, text);
   const seed = fromHex(text.slice(0, 2 * SEED_BYTES));
   if (seed === null || seed.length !== SEED_BYTES || text !== seedFileText(seed)) throw damaged();
   return seed;

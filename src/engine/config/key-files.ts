@@ -8,6 +8,7 @@ import { autoTlsPaths } from "./auto-tls-files.ts";
 import { CONFIG_FILE, type NodeConfig } from "./config.ts";
 import { KEY_FILES } from "./contents.ts";
 import { forbiddenModeOf } from "./identity-file.ts";
+import { readSealRecord } from "./seal/record.ts";
 
 export type ExposedFile = { readonly path: string; readonly mode: string };
 
@@ -29,12 +30,22 @@ export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[
     ...(node?.tls ? [node.tls.key, node.tls.clientKey] : []),
     autoTlsPaths(dir).seeds,
     ...(node?.tokenFiles ?? []),
+    ...(node === null ? [] : sealKeyFilesOf(dir)),
   ]))
     files.push({ path, forbidden: OTHERS });
   return files.flatMap(({ path, forbidden }) => {
     const mode = (statOf(path)?.mode ?? 0) & 0o777;
     return (mode & forbidden) === 0 ? [] : { path, mode: mode.toString(8).padStart(4, "0") };
   });
+}
+
+function sealKeyFilesOf(dir: string): string[] {
+  try {
+    const source = readSealRecord(dir)?.source;
+    return source?.kind === "file" ? [source.name] : [];
+  } catch {
+    return []; // the check of the next start reports a damaged record
+  }
 }
 
 /** Returns a file's status, or null if the file is missing or hidden from this user. */

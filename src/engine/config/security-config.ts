@@ -14,6 +14,7 @@ import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText, isWildcard } from "../os/endpoint.ts";
 import { pathErrorOf } from "../os/path-errors.ts";
 import { autoTlsPaths } from "./auto-tls-files.ts";
+import { openText } from "./seal/texts.ts";
 import {
   choiceSchema,
   durationSchema,
@@ -84,7 +85,8 @@ const TOKEN_FILE_BYTES_MAX = 1_024;
 
 /**
  * Reads the current token from a file, and the old one from an optional second line. Returns an error
- * message if the file is invalid, and gives `onFailure` the system's error if it cannot be read.
+ * message if the file is invalid, and gives `onFailure` the system's error if it cannot be read. Throws
+ * SEAL_KEY.
  */
 export function tokensInFile(
   path: string,
@@ -93,12 +95,15 @@ export function tokensInFile(
   let text: string;
   try {
     const stat = statSync(path);
-    if (!stat.isFile() || stat.size > TOKEN_FILE_BYTES_MAX) return "is not a small file";
+    // Sealing makes a file longer by a third.
+    if (!stat.isFile() || stat.size > 2 * TOKEN_FILE_BYTES_MAX) return "is not a small file";
     text = decodeText(readFileSync(path));
   } catch (cause) {
     onFailure?.(cause);
     return `cannot be read: ${pathErrorOf(cause)?.problem ?? String(cause)}`;
   }
+  text = openText(path, text);
+  if (text.length > TOKEN_FILE_BYTES_MAX) return "is not a small file";
   const lines = text.trim().split(/\s*[\r\n]\s*/);
   // A generated token may begin with any character, so a file's only line is never a comment.
   const isComment = (line: string): boolean => lines.length > 1 && line.startsWith("#");

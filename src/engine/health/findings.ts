@@ -34,7 +34,7 @@ export function runDoctorChecks(survey: Survey): Readonly<Record<string, readonl
     versions: machines.checkNodeVersions(survey),
     disk: [...shared("disk"), ...machines.checkSharedDisks(survey)],
     descriptors: machines.checkDescriptors(survey),
-    "key-files": machines.checkKeyFiles(survey),
+    "key-files": [...machines.checkKeyFiles(survey), ...machines.checkSeals(survey)],
     quorums: margins(survey),
     log: [...shared("log"), ...refusedTakeovers(survey), ...rekorFindings(survey)],
     volumes: [...shared("volumes"), ...answerModes(survey)],

@@ -164,6 +164,30 @@ export const checkKeyFiles = ({ nodes }: Survey): CheckFinding[] =>
     })),
   );
 
+/** Reports secrets in the clear, once any node is sealed. Every node has the secrets of the whole cluster. */
+export function checkSeals({ nodes }: Survey): CheckFinding[] {
+  if (!nodes.some(({ status }) => status?.security.sealKeyId)) return [];
+  return nodes.flatMap(({ id: node, status, facts }) => {
+    const gist = `node ${node} has secrets that are not sealed`;
+    if (status !== null && !status.security.sealKeyId) {
+      const problem =
+        "it is not sealed as other nodes are, so its disk gives away the cluster's secrets";
+      return {
+        node,
+        problem,
+        gist,
+        fix: "give it --seal-key-file or --seal-key-command, and restart it",
+      };
+    }
+    return (facts?.filesToSeal ?? []).map((path) => ({
+      node,
+      problem: `${path} has a secret that is not sealed yet`,
+      gist,
+      fix: "restart the node, which seals it",
+    }));
+  });
+}
+
 /** Reports access keys and public buckets that earlier settings created, and that no node's settings name now. */
 export function leftoverAccess({ nodes }: Survey): CheckFinding[] {
   const reports = nodes.flatMap(({ facts }) => facts?.access ?? []);

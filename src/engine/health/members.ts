@@ -174,6 +174,7 @@ function absentNode(
   const rest = {
     admin: report?.admin ?? null,
     console: undefined,
+    sealKeyId: undefined,
     ...unknown,
     ...machine,
     s3: null,
@@ -234,6 +235,7 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
       ...disk,
     })),
     certificateExpires: status.security.certificateExpires,
+    sealKeyId: status.security.sealKeyId ?? null,
     requests: Object.fromEntries(requests),
     s3: {
       isServing: ready && sum(METRICS.s3Listening) === 1 && !status.secret.isWrong,

@@ -170,6 +170,8 @@ export type NodeOverview = {
   readonly disks: readonly DiskOverview[];
   /** When the TLS certificate expires, in ISO 8601. Null without TLS. */
   readonly certificateExpires: string | null;
+  /** The ID of the node's seal key: null if it is not sealed, and undefined if it has not answered. */
+  readonly sealKeyId: string | null | undefined;
   /** The requests since the node started. `seconds` is the sum of their durations. */
   readonly requests: Readonly<
     Record<RequestService, Readonly<Record<"count" | "failed" | "seconds", number>>>

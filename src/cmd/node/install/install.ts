@@ -32,6 +32,7 @@ export const nodeInstall = command({
   errors: [
     "BAD_OPTION",
     "BAD_CONFIG",
+    "SEAL_KEY",
     "NOT_ALLOWED",
     "NODE_EXISTS",
     "NODE_RUNNING",

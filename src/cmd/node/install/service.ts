@@ -6,6 +6,7 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { parseErrorBody, parseObject } from "../../../engine/calls/http-answer.ts";
+import { HELD_KEYS_VARIABLE } from "../../../engine/config/seal/keys.ts";
 import { UNIT_PATH, type Variables } from "../../../engine/operations/install/choices.ts";
 import type { ServiceState } from "../../../engine/operations/install/steps.ts";
 import { CONFIG_LIMIT, readTextSync } from "../../../engine/os/read-whole.ts";
@@ -17,6 +18,9 @@ const VARYING_LINE =
   /^(#|$|RequiresMountsFor=|AmbientCapabilities=CAP_NET_BIND_SERVICE$|(Wants|After)=.*\.mount$)/;
 /** Commands that are run here see none of the caller's settings. */
 const CHILD_ENVIRONMENT = Object.entries(process.env).filter(([name]) => !/^CAIRN_/.test(name));
+const heldSealKeys = (): Variables => ({
+  [HELD_KEYS_VARIABLE]: process.env[HELD_KEYS_VARIABLE] ?? "",
+});
 
 export type InstalledUnit = {
   /** The words of `ExecStart`, beginning with the binary. */
@@ -36,7 +40,10 @@ export function runTool(...words: string[]): string {
   const [program = "", ...rest] = words;
   const path = Bun.which(program, { PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` });
   if (path === null) throw new EngineError("FAILED", `this machine has no program ${program}`);
-  const env = Object.fromEntries(CHILD_ENVIRONMENT);
+  const env = {
+    ...Object.fromEntries(CHILD_ENVIRONMENT),
+    ...(path === process.execPath && heldSealKeys()),
+  };
   const { success, stdout, stderr } = Bun.spawnSync([path, ...rest], { env });
   if (success) return stdout.toString().trim();
   throw new EngineError("FAILED", `${words.join(" ")} failed: ${stderr.toString().trim()}`);
@@ -53,7 +60,11 @@ export function tryTool(...words: string[]): string | null {
 
 /** Runs a command of this binary, which trusts `caPath` if given. Returns its error's message, or null if it succeeds. */
 export function failureOf(words: readonly string[], caPath: string | null): string | null {
-  const env = { ...Object.fromEntries(CHILD_ENVIRONMENT), ...(caPath && { CAIRN_CA: caPath }) };
+  const env = {
+    ...Object.fromEntries(CHILD_ENVIRONMENT),
+    ...heldSealKeys(),
+    ...(caPath && { CAIRN_CA: caPath }),
+  };
   const { success, stdout, stderr } = Bun.spawnSync([process.execPath, ...words, "--json"], {
     env,
   });

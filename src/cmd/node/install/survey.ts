@@ -8,8 +8,11 @@ import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { shellQuote } from "../../../engine/base/text.ts";
 import { CONFIG_FILE } from "../../../engine/config/config.ts";
+import { readSealSetting } from "../../../engine/config/seal/setting.ts";
+import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
 import { tokensInFile } from "../../../engine/config/security-config.ts";
 import { type Peer, readStoredConfig } from "../../../engine/node/join/settings.ts";
+import type { Variables } from "../../../engine/operations/install/choices.ts";
 import {
   DEFAULT_DIR,
   type FoundNode,
@@ -68,7 +71,10 @@ export function mustBeReachable({ dir, user, member, unit }: Survey): void {
   }
 }
 
-export async function surveyMachine({ options: asked, words }: InstallContext): Promise<Survey> {
+export async function surveyMachine(
+  { options: asked, words }: InstallContext,
+  given: Variables,
+): Promise<Survey> {
   const unitText = readSmallFile(UNIT_PATH);
   const unit = unitText === null ? null : parseUnit(unitText);
   const envFile = unit === null ? ENV_PATH : unit.envFile;
@@ -77,6 +83,10 @@ export async function surveyMachine({ options: asked, words }: InstallContext): 
   const variables = variablesIn(envText);
   const usual = unit?.dir ?? (variables["CAIRN_DIR"] || DEFAULT_DIR);
   const dir = resolveDirOption("--dir", asked.dir ?? usual);
+  const env = { ...variables, ...given };
+  const [file, command] = [env["CAIRN_SEAL_KEY_FILE"], env["CAIRN_SEAL_KEY_COMMAND"]];
+  // The stored settings open only with the service's seal key.
+  if (file || command || env[SEAL_KEY_VARIABLE]) readSealSetting(dir, { file, command, env });
   const { node, cluster, listen = {} } = await readStoredConfig(dir);
   const member = node ? { name: String(node["name"]), cluster: String(cluster?.["id"]) } : null;
   const owner = ownerOf(dir);

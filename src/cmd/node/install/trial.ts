@@ -8,6 +8,8 @@ import { join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { Trust } from "../../../engine/calls/client-trust.ts";
 import { CONFIG_FILE, type NodeSettings } from "../../../engine/config/config.ts";
+import { isSealed } from "../../../engine/config/seal/record.ts";
+import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
 import { pollForTls, pollPeers } from "../../../engine/node/join/exchange.ts";
 import { consoleAddress } from "../../../engine/node/join/listen.ts";
 import { draftSettings, type PeeredSettings } from "../../../engine/node/join/newcomer.ts";
@@ -41,7 +43,12 @@ export type Trial = {
   readonly followsTls: boolean;
   readonly ports: readonly Endpoint[];
   readonly console: Endpoint | undefined;
+  readonly isSealed: boolean;
 };
+
+/** A sealed service may get its key from systemd, which is gone while it is stopped. The caller then lends it. */
+const lentSealKey = (dir: string): Variables =>
+  isSealed(dir) ? { [SEAL_KEY_VARIABLE]: process.env[SEAL_KEY_VARIABLE] ?? "" } : {};
 
 /** Reads the settings as the service would: from its own variables, and not from this process's. */
 export async function trySettings(service: ServiceSettings): Promise<Trial> {
@@ -50,7 +57,11 @@ export async function trySettings(service: ServiceSettings): Promise<Trial> {
   const withValues = Object.entries(service.variables).map(([name, path]) =>
     tokens.has(path) ? [name.replace(/_FILE$/, ""), tokens.get(path)] : [name, path],
   );
-  const variables: Variables = { ...Object.fromEntries(withValues), CAIRN_DIR: dir };
+  const variables: Variables = {
+    ...lentSealKey(dir),
+    ...Object.fromEntries(withValues),
+    CAIRN_DIR: dir,
+  };
   const values = runOptions.map((each) => [
     each.name,
     settleOption(each, emptied.includes(each.name) ? [""] : [], variables),
@@ -70,7 +81,14 @@ export async function trySettings(service: ServiceSettings): Promise<Trial> {
   const console = node.listen.console ?? usual;
   const ports = Object.values({ ...node.listen, console }).filter((each) => each != null);
   const followsTls = isEmpty && leavesTlsOpen(settings);
-  return { node, trust: trustOf(node, variables), followsTls, ports, console };
+  return {
+    node,
+    trust: trustOf(node, variables),
+    followsTls,
+    ports,
+    console,
+    isSealed: settings.seal !== null,
+  };
 }
 
 /** Returns the settings that an empty node would have, with the TLS that it would take from its peers. */

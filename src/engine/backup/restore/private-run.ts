@@ -51,6 +51,7 @@ export async function withIsolatedCluster(
     {
       merge: false,
       keepsLeases: true,
+      isUnsealed: true,
       restart: false,
       log: { level: "error", format: "text" },
       logLine: () => {},

@@ -74,6 +74,13 @@ export const nodeErrors = {
     "the identity file is readable by other users",
     "chmod 600 the file, and replace the key if others may have read it",
   ),
+  SEAL_KEY: row(
+    2,
+    500,
+    false,
+    "the key that seals a node's secrets is missing or wrong",
+    "put the key back, or give it in CAIRN_SEAL_KEY_FILE, CAIRN_SEAL_KEY_COMMAND or CAIRN_SEAL_KEY; a new key needs the old one as its second line; if the key is lost, replace the node or restore a backup",
+  ),
   NODE_RUNNING: row(
     5,
     409,

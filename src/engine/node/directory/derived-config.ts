@@ -2,20 +2,18 @@
  * Derives the config of a node that is added or replaced from that of another member, its sibling.
  * The cluster's settings and the way that it listens carry over.
  */
-import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
-  CONFIG_FILE,
   type MemberConfig,
   type NodeSettings,
+  readConfig,
   SERVICE_PORTS,
 } from "../../config/config.ts";
 import { withoutDataSection } from "../../config/data-config.ts";
 import { configTextFor, memberTextOf, withListen, withMember } from "../../config/member-text.ts";
 import { type Endpoint, endpointText, isLoopback, isWildcard } from "../../os/endpoint.ts";
 import { loopbackAddressesOf } from "../../os/own-name.ts";
-import { CONFIG_LIMIT, readText } from "../../os/read-whole.ts";
 import type { PaxosMember as Voter } from "../../paxos/cluster/cluster-map.ts";
 import { FIXED_PORTS } from "./cluster-folder.ts";
 
@@ -57,7 +55,7 @@ export async function derivedConfig(
   own: MemberConfig,
   voters: readonly Voter[],
 ): Promise<string> {
-  let text = withoutDataSection(await readText(join(sibling.dir, CONFIG_FILE), CONFIG_LIMIT));
+  let text = withoutDataSection(await readConfig(sibling.dir));
   for (const member of [...sibling.members.filter(({ name }) => name !== own.name), own]) {
     const voter = voters.find(({ id }) => id === member.name) ?? null;
     text = withMember(text, memberTextOf({ ...member, voter }));

@@ -20,6 +20,7 @@ import {
   loadNode,
   loadSettings,
   type NodeConfig,
+  storedConfigText,
 } from "../../config/config.ts";
 import { createSeedFile, readSeedFile } from "../../config/identity-file.ts";
 import { withMemberValues } from "../../config/member-text.ts";
@@ -163,7 +164,11 @@ export async function replaceNode(
   const [sibling] = siblings;
   if (!hasConfig(dir) && sibling !== undefined) {
     await copyWitnessPolicy(await loadSettings(sibling), dir);
-    await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id, options), 0o600);
+    await replaceFile(
+      join(dir, CONFIG_FILE),
+      storedConfigText(dir, await configFrom(sibling, id, options)),
+      0o600,
+    );
   }
   await writeMemberKeys(join(dir, CONFIG_FILE), id, keys);
   const text = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);

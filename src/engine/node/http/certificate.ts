@@ -7,9 +7,9 @@ import { isIP } from "node:net";
 import { createSecureContext } from "node:tls";
 import { EngineError } from "../../base/errors.ts";
 import { BAD_CA_MESSAGE, PEM_LIMIT, parseCaBundle, pemOf } from "../../calls/authorities.ts";
+import { readOpened } from "../../config/seal/texts.ts";
 import type { TlsFiles } from "../../config/security-config.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
-import { readText } from "../../os/read-whole.ts";
 
 const SERVER_USAGE = "1.3.6.1.5.5.7.3.1";
 const CLIENT_USAGE = "1.3.6.1.5.5.7.3.2";
@@ -159,7 +159,7 @@ async function readPem<T>(
 ): Promise<[text: string, parsed: T]> {
   const refusal = (why: string, cause: unknown): EngineError =>
     new EngineError("BAD_CONFIG", `tls.${setting} ${path} ${why}`, { cause });
-  const text = await readText(path, PEM_LIMIT).catch((cause: Error) => {
+  const text = await readOpened(path, PEM_LIMIT).catch((cause: Error) => {
     throw refusal(`cannot be read: ${cause.message}`, cause);
   });
   try {

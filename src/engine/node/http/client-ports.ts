@@ -11,6 +11,7 @@ import type { SentJson } from "../../base/shape.ts";
 import { trustOfNode } from "../../calls/client-trust.ts";
 import type { NodeSettings } from "../../config/config.ts";
 import { watchFiles } from "../../config/file-watch.ts";
+import { readSealRecord } from "../../config/seal/record.ts";
 import { type AutoTls, tokenRotations } from "../../config/security-config.ts";
 import type { PendingStep } from "../../http/health.ts";
 import { type LocalUsers, strangerOf } from "../../http/local-users.ts";
@@ -49,6 +50,7 @@ export class ClientPorts {
   readonly times = new RequestTimes();
   private readonly node: NodeSettings;
   private readonly events: EventLog;
+  private readonly sealKeyId: string | null;
   private readonly descriptors: ClientDescriptors;
   private localUsers: LocalUsers = [];
   private certificate: Certificate | null = null;
@@ -60,6 +62,7 @@ export class ClientPorts {
   constructor(node: NodeSettings, events: EventLog, mark: (name: string) => void) {
     this.node = node;
     this.events = events;
+    this.sealKeyId = readSealRecord(node.dir)?.keyId ?? null;
     this.descriptors = new ClientDescriptors((port) => mark(`clients.refused.${port}`));
   }
 
@@ -164,6 +167,7 @@ export class ClientPorts {
       readToken: readToken !== null,
       logToken: logToken !== null,
       oldTokens: tokenRotations(this.node).map(({ setting }) => setting),
+      sealKeyId: this.sealKeyId,
       clientCaPorts: tls?.clientCaPorts ?? [],
       authority: this.issuer && authorityStateOf(this.issuer.adopted),
       listen: {

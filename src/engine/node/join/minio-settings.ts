@@ -27,6 +27,7 @@ type Flags = { readonly quiet: boolean };
 export type MinioTranslation = {
   readonly words: readonly string[];
   readonly hasNoConsole: boolean;
+  readonly sealKeyVariable: string | undefined;
   readonly presets: Presets;
   readonly mode: MinioMode;
   readonly warnings: readonly string[];
@@ -36,10 +37,10 @@ type TlsOptions = { readonly [name in "tls" | "tls-names"]?: string | undefined 
 
 const S3_PORT = 9_000;
 const KNOWN =
-  /^MINIO_((ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|SECRET_KEY)(_FILE)?|(CONSOLE_)?ADDRESS|(API|CONSOLE)_PORT_NUMBER|SITE_REGION|REGION(_NAME)?|DOMAIN|BROWSER|DEFAULT_BUCKETS|API_CORS_ALLOW_ORIGIN|SCHEME|ARGS|VOLUMES|ENDPOINTS)$/;
+  /^MINIO_((ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|(KMS_)?SECRET_KEY)(_FILE)?|(CONSOLE_)?ADDRESS|(API|CONSOLE)_PORT_NUMBER|SITE_REGION|REGION(_NAME)?|DOMAIN|BROWSER|DEFAULT_BUCKETS|API_CORS_ALLOW_ORIGIN|SCHEME|ARGS|VOLUMES|ENDPOINTS)$/;
 /** MinIO's security settings: a pattern for `NAME=VALUE`, and a description of the feature that it requests. */
 const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
-  [/^MINIO_(KMS|SSE)_/, "encryption with a key that is kept elsewhere"],
+  [/^MINIO_(KMS(?!_SECRET_KEY(_FILE)?=)|SSE)_/, "encryption by a key service, or of every object"],
   [
     /^MINIO_(IDENTITY(?!_OPENID_)|POLICY_(PLUGIN|OPA)|IAM_(OPA|JWKS))_/,
     "access control by another service",
@@ -48,6 +49,14 @@ const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
   [/^MINIO_WORM=/, "a lock on every object"],
   [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9]|VOLUMES=.*(\.\.\.|\S \S))/, "several drives"],
   [/^MINIO_CONFIG(_ENV_FILE)?=/, "the settings in a file of MinIO's"],
+];
+/** The variables that give the seal key. MinIO's static key serves as one. */
+const SEAL_VARIABLES = [
+  "MINIO_KMS_SECRET_KEY",
+  "MINIO_KMS_SECRET_KEY_FILE",
+  "CAIRN_SEAL_KEY",
+  "CAIRN_SEAL_KEY_FILE",
+  "CAIRN_SEAL_KEY_COMMAND",
 ];
 const SECRETS_FOLDER = "/run/secrets";
 /** The variables that MinIO's image defines. Each counts only if its file exists. */
@@ -107,10 +116,15 @@ export async function translateMinio(
   for (const name of ["tls", "tls-names"] as const)
     if (options[name] !== undefined) words.push(`--${name}=${options[name]}`);
   if (options.quiet) words.push("--log-level=warn");
+  const [sealKeyVariable, ...others] = SEAL_VARIABLES.filter((name) => env[name]);
+  if (others.length > 0) refuse(`${sealKeyVariable} and ${others[0]} exclude each other`);
+  const sealKeyFile = env["MINIO_KMS_SECRET_KEY_FILE"];
+  if (sealKeyFile) words.push(`--seal-key-file=${secretPathOf(sealKeyFile)}`);
   const buckets = bucketsOf(env, warnings);
   const folders = bucketFoldersIn(dir, warnings);
   return {
     words,
+    sealKeyVariable,
     hasNoConsole: OFF.test(checked("MINIO_BROWSER", "on or off", ON, OFF) ?? "on"),
     presets: { key: await rootUserOf(env), buckets, identities, server: { folders } },
     mode: {

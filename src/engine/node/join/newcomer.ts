@@ -21,6 +21,7 @@ import {
   loadNode,
   type NodeSettings,
   parseNodeSettings,
+  storedConfigText,
 } from "../../config/config.ts";
 import { publishFirstWait } from "../../config/first-wait.ts";
 import { createSeedFile, setSeedAside } from "../../config/identity-file.ts";
@@ -51,6 +52,7 @@ import { BIRTH_BYTES } from "../../wire/paxos-messages.ts";
 import { reportToSupervisor } from "../daemon/supervisor.ts";
 import { readOrCreateSeed } from "../directory/cluster-folder.ts";
 import { createStoreAtStart } from "../directory/init.ts";
+import { applySeal } from "../directory/seal.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientPorts } from "../http/client-ports.ts";
 import { firstStartDeps, watchHandshakes } from "./deps.ts";
@@ -168,7 +170,7 @@ export async function joinCluster(
 ): Promise<boolean> {
   const { dir } = listed;
   const draft = await draftSettings(listed);
-  draft(true);
+  await applySeal(draft(true), listed.seal, events);
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   if (existsSync(join(dir, CONFIG_FILE))) return true;
   const birth = (await createStoreAtStart(dir)).toHex();
@@ -352,5 +354,5 @@ async function writeJoinedNode(
     await mkdir(dirname(policy), { recursive: true, mode: 0o700 });
     await replaceFile(policy, Uint8Array.fromBase64(witnessPolicy), 0o644);
   }
-  await replaceFile(join(dir, CONFIG_FILE), text, 0o600);
+  await replaceFile(join(dir, CONFIG_FILE), storedConfigText(dir, text), 0o600);
 }

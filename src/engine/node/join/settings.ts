@@ -14,8 +14,10 @@ import {
   type MemberConfig,
   type NodeConfig,
   readConfig,
+  storedConfigText,
 } from "../../config/config.ts";
 import { withMemberValues } from "../../config/member-text.ts";
+import type { SealSetting } from "../../config/seal/setting.ts";
 import { markSingle, mustHaveChosenTls } from "../../config/single-marker.ts";
 import { parseToml } from "../../config/toml-section.ts";
 import type { VariableVerdict } from "../../operations/join/empty-variables.ts";
@@ -26,6 +28,7 @@ import { CONFIG_LIMIT, readText } from "../../os/read-whole.ts";
 import { rewriteFile } from "../../os/replace-file.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { FIXED_PORTS } from "../directory/cluster-folder.ts";
+import { applySeal } from "../directory/seal.ts";
 import type { EventLog } from "../events/event-log.ts";
 import {
   anyAddress,
@@ -56,6 +59,8 @@ export type StartSettings = {
   /** The outcome for each empty environment variable. `values` already includes the resulting removals. */
   readonly emptyVariables?: readonly VariableVerdict[];
   readonly isListenVariableEmpty?: boolean;
+  /** The key that seals the node's secrets. Without one they are kept in the clear. */
+  readonly seal: SealSetting | null;
 };
 
 const PORT_MAX = 65_535;
@@ -205,9 +210,11 @@ export async function applySettings(
 ): Promise<NodeConfig> {
   const { node, text, removed } = await previewSettings(settings);
   const { values } = settings;
+  await applySeal(node, settings.seal, events);
   await using _lock =
     text === null ? null : await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
-  if (text !== null) await rewriteFile(join(node.dir, CONFIG_FILE), text);
+  if (text !== null)
+    await rewriteFile(join(node.dir, CONFIG_FILE), storedConfigText(node.dir, text));
   await markSingle(node.dir, {
     isSingle: settings.isSingle,
     isTlsOff: choosesTls(settings) && node.tls === null,

@@ -9,6 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import type { ConfigValues, TomlTable } from "../../config/checked-edit.ts";
 import { CONFIG_FILE } from "../../config/config.ts";
+import { sealText } from "../../config/seal/texts.ts";
 import { hasRunSingle } from "../../config/single-marker.ts";
 import { mustBeSingleNode, singleListenHost } from "../../operations/join/single.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../../os/endpoint.ts";
@@ -16,6 +17,7 @@ import { makeWritableFolder } from "../../os/make-folder.ts";
 import { random } from "../../os/random.ts";
 import { replaceFile } from "../../os/replace-file.ts";
 import { FIXED_PORTS } from "../directory/cluster-folder.ts";
+import { applySeal } from "../directory/seal.ts";
 import type { EventLog } from "../events/event-log.ts";
 import {
   anyAddress,
@@ -65,7 +67,7 @@ export async function singleSettings(
   const tokens: TomlTable = {};
   if (!has("adminToken") && events === null) tokens["adminToken"] = random(SECRET_BYTES).toHex();
   if (!has("adminToken") && events !== null)
-    tokens["adminTokenFile"] = await keepSecret(dir, events);
+    tokens["adminTokenFile"] = await keepSecret(settings, events);
   // The log token is random and never shown, since the admin token can add entries too.
   if (!has("logToken")) tokens["logToken"] = random(SECRET_BYTES).toHex();
   return { ...given, name, peers: [self], values: mergeConfigValues(values, { listen: tokens }) };
@@ -78,11 +80,12 @@ async function usualPorts(host: string | null): Promise<ConfigValues> {
 }
 
 /** Creates the admin token's file if it is missing, and returns its name within the directory. */
-async function keepSecret(dir: string, events: EventLog): Promise<string> {
+async function keepSecret({ dir, seal }: StartSettings, events: EventLog): Promise<string> {
   const file = join(dir, TOKEN_FILE);
   if (existsSync(file)) return TOKEN_FILE;
   await makeWritableFolder("--dir", dir);
-  await replaceFile(file, `${random(SECRET_BYTES).toHex()}\n`, 0o600);
+  await applySeal({ dir }, seal, events);
+  await replaceFile(file, sealText(seal?.key ?? null, `${random(SECRET_BYTES).toHex()}\n`), 0o600);
   events.info("secret made, which is also the admin token", { file });
   return TOKEN_FILE;
 }

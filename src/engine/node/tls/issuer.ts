@@ -9,6 +9,7 @@ import { PEM_LIMIT, parseCaBundle } from "../../calls/authorities.ts";
 import { autoTlsPaths, readSeeds, writeAutoFile, writeSeeds } from "../../config/auto-tls-files.ts";
 import { readSecret } from "../../config/cluster-secret.ts";
 import type { NodeSettings } from "../../config/config.ts";
+import { readOpened } from "../../config/seal/texts.ts";
 import { type AutoTls, certifiableName } from "../../config/security-config.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import {
@@ -98,7 +99,7 @@ export class CertificateIssuer {
   private async isDue(bundle: string, names: readonly string[]): Promise<boolean> {
     const paths = autoTlsPaths(this.node.dir);
     if ((await readText(paths.ca, PEM_LIMIT)) !== bundle) return true;
-    const pem = await readText(paths.cert, PEM_LIMIT);
+    const pem = await readOpened(paths.cert, PEM_LIMIT);
     const chain = [...certificatesOf(pem)].map((der) => new X509Certificate(der));
     const [leaf] = chain;
     const isSigned = ({ publicKey }: X509Certificate, at: number): boolean =>

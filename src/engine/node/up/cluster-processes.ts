@@ -45,6 +45,8 @@ const HEALTHY_MS = 30_000;
 export type LocalClusterOptions = {
   readonly merge: boolean;
   readonly keepsLeases?: boolean;
+  /** Whether the nodes stay unsealed, even if this process has a seal key in its variables. */
+  readonly isUnsealed?: boolean;
   readonly paranoidBytesMax?: number | undefined;
   readonly restart: boolean;
   /** The value for each node's `--local-users`. */
@@ -161,6 +163,7 @@ export class ClusterProcesses {
     words.push(...nodeLogArgs(this.options.log));
     if (!this.options.merge) words.push("--no-merge");
     if (this.options.keepsLeases === true) words.push("--no-lease-expiry");
+    if (this.options.isUnsealed === true) words.push("--seal-key-file=", "--seal-key-command=");
     if (this.options.paranoidBytesMax !== undefined)
       words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
     if (this.options.localUsers !== undefined)

@@ -65,6 +65,7 @@ export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> 
     certificateExpires: null,
     listen: { s3: SIMULATED },
     oldTokens: [],
+    sealKeyId: null,
     clientCaPorts: [],
     authority: null,
   },

@@ -24,6 +24,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
     dropsLargePackets: false,
   })),
   exposedFiles: [],
+  filesToSeal: [],
   openPorts: [],
   waiting: undefined,
   backlog: undefined,

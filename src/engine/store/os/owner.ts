@@ -32,7 +32,7 @@ const NO_GROUP = 65_534;
 /** Matches the entries of a node's directory that commands modify, including their contents. */
 const WRITTEN = /^(store|log|small|merge|chunks|volumes|accepts\.\d|lock\..+|\..+\.tmp)$/;
 /** Matches the files that commands only read, or replace as a whole. */
-const READ = /^(config\.toml|identity|log\.key|cluster\.secret|(cluster|disks)\.json)$/;
+const READ = /^(config\.toml|identity|log\.key|cluster\.secret|(cluster|disks|seal)\.json)$/;
 const { R_OK, W_OK, X_OK, O_RDONLY, O_NONBLOCK } = constants;
 
 /** The other user whose directory root is working on, if any. */

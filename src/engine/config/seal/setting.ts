@@ -1,0 +1,69 @@
+/**
+ * What a start is asked to do about sealing, from its options, its variables and the directory's record
+ * (docs/reference/sealing.md).
+ */
+import { existsSync, realpathSync } from "node:fs";
+import { resolve } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { asOwnerOf } from "../../store/os/owner.ts";
+import { holdSealKeys, otherKeyText, sealKeyOfDir } from "./keys.ts";
+import { readSealRecord } from "./record.ts";
+import { readSealKeys, SEAL_KEY_VARIABLE, type SealKeySource, type SealKeys } from "./sources.ts";
+import type { SealKey } from "./words.ts";
+
+/** The key that the directory shall be sealed with. The source is null for a key that stays as it is. */
+export type SealSetting = { readonly key: SealKey; readonly source: SealKeySource | null };
+
+export type SealOptions = {
+  readonly file: string | undefined;
+  readonly command: string | undefined;
+  /** The variable that holds the key itself, if it is not the usual one. */
+  readonly variable?: string | undefined;
+  readonly env: NodeJS.ProcessEnv;
+};
+
+function givenSourceOf({ file, command, variable, env }: SealOptions): SealKeySource | null {
+  if (file && command)
+    throw new EngineError(
+      "BAD_OPTION",
+      "--seal-key-file and --seal-key-command exclude each other: give the other one empty, as in --seal-key-file=",
+    );
+  if (file) return { kind: "file", name: resolve(file) };
+  if (command) return { kind: "command", name: command };
+  const name = variable ?? SEAL_KEY_VARIABLE;
+  return (file ?? command) === undefined && env[name] ? { kind: "variable", name } : null;
+}
+
+/** Whether a file lies in a directory, once all links are followed. */
+export const liesWithin = (dir: string, path: string): boolean =>
+  existsSync(dir) && existsSync(path) && realpathSync(path).startsWith(`${realpathSync(dir)}/`);
+
+/**
+ * Reads the seal key, and holds it for the rest of the process. Returns null if the directory is not to be
+ * sealed. Throws BAD_OPTION, SEAL_KEY, or UNAVAILABLE if the key's command fails.
+ */
+export function readSealSetting(dir: string, options: SealOptions): SealSetting | null {
+  const record = readSealRecord(dir);
+  const given = givenSourceOf(options);
+  const isRemoved = given === null && (options.file ?? options.command) === "";
+  const source = given ?? record?.source ?? null;
+  if (source === null || isRemoved) {
+    const key = sealKeyOfDir(dir);
+    return key === null || isRemoved ? null : { key, source: null };
+  }
+  if (source.kind === "file" && liesWithin(dir, source.name))
+    throw new EngineError(
+      "BAD_OPTION",
+      `the seal key ${source.name} is in the node's directory, and would be stolen with it: move it to another disk`,
+    );
+  const read = (): SealKeys => readSealKeys(source, options.env);
+  const keys = source.kind === "command" ? asOwnerOf(dir, read) : read();
+  // Another key must never pass for a new one, since it may be any file that was named by mistake.
+  if (record !== null && !keys.some(({ id }) => id === record.keyId))
+    throw new EngineError(
+      "SEAL_KEY",
+      `${dir} is sealed with the key ${record.keyId}, but ${otherKeyText(source, keys)}`,
+    );
+  holdSealKeys(keys);
+  return { key: keys[0], source };
+}

@@ -1,0 +1,82 @@
+/**
+ * Reads seal keys from where the operator keeps them: a file, the output of a command, or a variable
+ * (docs/reference/sealing.md). No error quotes a key, or a command, which may contain one.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { decodeText } from "../../base/text.ts";
+import { pathErrorOf } from "../../os/path-errors.ts";
+import { KEY_FILE_LIMIT, readTextSync } from "../../os/read-whole.ts";
+import { type SealKey, sealKeyOfLine } from "./words.ts";
+
+export type SealKeySource = {
+  readonly kind: "file" | "command" | "variable";
+  /** The file's absolute path, the shell command, or the variable's name. */
+  readonly name: string;
+};
+/** The current key, and the previous one while the key changes. */
+export type SealKeys = readonly [current: SealKey, ...previous: SealKey[]];
+
+export const SEAL_KEY_VARIABLE = "CAIRN_SEAL_KEY";
+const KEY_LINE = /^[ -~]{32,256}$/;
+const COMMAND_MS = 30_000;
+
+export const sealSourceText = ({ kind, name }: SealKeySource): string =>
+  kind === "command" ? "the output of the seal key's command" : `the ${kind} ${name}`;
+
+/** Runs a command for its key. A failure is UNAVAILABLE, so that a supervisor starts the node again. */
+export function runKeyCommand(command: string, env: NodeJS.ProcessEnv): string | EngineError {
+  const ran = Bun.spawnSync(["/bin/sh", "-c", command], {
+    env,
+    stdio: ["ignore", "pipe", "inherit"],
+    timeout: COMMAND_MS,
+    maxBuffer: KEY_FILE_LIMIT.bytesMax,
+    killSignal: "SIGKILL",
+  });
+  if (ran.success || ran.exitedDueToMaxBuffer === true) return decodeText(ran.stdout);
+  const end = ran.exitedDueToTimeout
+    ? `did not end within ${COMMAND_MS / 1_000} s`
+    : `ended with status ${ran.exitCode ?? ran.signalCode}`;
+  return new EngineError("UNAVAILABLE", `the seal key's command ${end}`, {
+    hint: "run the command of --seal-key-command (CAIRN_SEAL_KEY_COMMAND) as the node's user, and see that it prints the key",
+  });
+}
+
+/** A command blocks the process and may ask another service, so each runs only once. */
+const outputs = new Map<string, string | EngineError>();
+
+function textOf({ kind, name }: SealKeySource, env: NodeJS.ProcessEnv): string {
+  const missing = (why: string, cause?: unknown): never => {
+    throw new EngineError("SEAL_KEY", `the seal key's ${kind} ${name} ${why}`, { cause });
+  };
+  if (kind === "variable") return env[name] || missing("is not set");
+  if (kind === "command") {
+    const output = outputs.getOrInsertComputed(name, () => runKeyCommand(name, env));
+    if (output instanceof EngineError) throw output;
+    return output;
+  }
+  let text: string | null;
+  try {
+    text = readTextSync(name, KEY_FILE_LIMIT);
+  } catch (cause) {
+    const why = pathErrorOf(cause)?.problem ?? (cause as Error).message;
+    return missing(`cannot be read: ${why}`, cause);
+  }
+  return text ?? missing("is missing, out of this user's reach, or not a regular file");
+}
+
+/** Parses a source's text. Throws SEAL_KEY. */
+export function sealKeysIn(source: SealKeySource, text: string): SealKeys {
+  const lines = text.trim().split(/\s*[\r\n]\s*/);
+  const [current = "", ...previous] = lines;
+  if (previous.length <= 1 && lines.every((line) => KEY_LINE.test(line)))
+    return [sealKeyOfLine(current), ...previous.map(sealKeyOfLine)];
+  throw new EngineError(
+    "SEAL_KEY",
+    `${sealSourceText(source)} is not a seal key: expected a line of 32 to 256 ASCII characters, and at most one more with the previous key`,
+    { hint: "for a node that is not sealed yet, `openssl rand -hex 32` makes a key" },
+  );
+}
+
+/** Throws SEAL_KEY, or UNAVAILABLE if a command fails. */
+export const readSealKeys = (source: SealKeySource, env: NodeJS.ProcessEnv): SealKeys =>
+  sealKeysIn(source, textOf(source, env));
