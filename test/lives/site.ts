@@ -47,6 +47,10 @@ export class Site {
   /** A prepared cluster has the log's key only on its primary, and a restore keeps it so. */
   readonly hasOneLogKey: boolean;
   hasTls = false;
+  /** The key in the file `seal-key`, if the nodes are started with it. */
+  sealKey: string | null = null;
+  /** Whether the nodes are started with the empty option that unseals them. */
+  isUnsealing = false;
   machines: Machine[] = [];
   readonly declared: Declared = { key: null, buckets: new Map(), users: new Map() };
   root: Key = { accessKey: "", secretKey: "" };
@@ -203,6 +207,7 @@ export class Site {
     const words = [
       `env ${variables} cairn node run --dir ${dir} ${founding} --secret-file secret --config short.toml`,
       ...(zone === null ? [] : ["--zone", zone]),
+      ...(this.isUnsealing ? ["--seal-key-file="] : []),
       ...(hasDataDisk ? [`--data-dirs "$PWD/${id}.data"`] : []),
     ];
     return words.join(" ");
@@ -214,10 +219,12 @@ export class Site {
       this.style === "server"
         ? ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"]
         : ["CAIRN_S3_ACCESS_KEY", "CAIRN_S3_SECRET_KEY"];
+    const seal = this.style === "server" ? "MINIO_KMS_SECRET_KEY_FILE" : "CAIRN_SEAL_KEY_FILE";
     const list = Array.from(buckets, ([name, isPublic]) => (isPublic ? `${name}:public` : name));
     const identities = shellQuote(JSON.stringify({ users: Object.fromEntries(users) }));
     return [
       ...(key === null ? [] : [`${user}=${key.accessKey} ${password}=${key.secretKey}`]),
+      ...(this.sealKey === null ? [] : [`${seal}=seal-key`]),
       ...(buckets.size === 0 ? [] : [`CAIRN_S3_BUCKETS=${list.join()}`]),
       ...(users.size === 0 ? [] : [`CAIRN_S3_IDENTITIES=${identities}`]),
     ].join(" ");

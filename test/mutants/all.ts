@@ -41,6 +41,7 @@ import { lockMutants } from "./table/s3-lock.ts";
 import { minioMutants } from "./table/s3-minio.ts";
 import { watchMutants } from "./table/s3-watch.ts";
 import { scrubMutants } from "./table/scrubs.ts";
+import { sealMutants } from "./table/seal.ts";
 import { settingsMutants } from "./table/settings.ts";
 import { slowMutants } from "./table/slow.ts";
 import { slowDataMutants } from "./table/slow-data.ts";
@@ -103,6 +104,7 @@ export const mutants: readonly Mutant[] = [
   ...openAccessMutants,
   ...authorityMutants,
   ...secretMutants,
+  ...sealMutants,
   ...slowMutants,
   ...slowDataMutants,
   ...smallSiteMutants,

@@ -69,7 +69,8 @@ test("the root user comes from a file, the newer names or the older ones, and ne
 
 test("a variable that asks for protection, or has a wrong value, is refused by name", async () => {
   for (const [name, value] of Object.entries({
-    MINIO_KMS_SECRET_KEY: "key:c2VjcmV0",
+    MINIO_KMS_KES_ENDPOINT: "https://kes.test:7373",
+    MINIO_KMS_AUTO_ENCRYPTION: "on",
     MINIO_IDENTITY_LDAP_SERVER_ADDR: "ldap.test:636",
     MINIO_POLICY_PLUGIN_URL: "http://policy.test",
     MINIO_AUDIT_WEBHOOK_ENABLE_ONE: "on",
@@ -196,7 +197,19 @@ test("the variables of MinIO's image count only if their files exist", async () 
   writeFileSync("access_key", "carl");
   expect((await translated(image)).presets.key?.accessKey).toBe("carl");
   writeFileSync("kms_master_key", "key");
-  await expect(translated(image)).rejects.toThrow("asks for encryption");
+  expect((await translated(image)).words).toContain("--seal-key-file=kms_master_key");
+});
+
+test("MinIO's static key is the seal key, unless another one is given too", async () => {
+  const key = { MINIO_KMS_SECRET_KEY: `my-key:${"A".repeat(43)}=` };
+  expect(await translated(key)).toMatchObject({
+    sealKeyVariable: "MINIO_KMS_SECRET_KEY",
+    warnings: [],
+  });
+  for (const other of ["MINIO_KMS_SECRET_KEY_FILE", "CAIRN_SEAL_KEY_COMMAND"])
+    await expect(translated({ ...key, [other]: "/other" })).rejects.toThrow(
+      `and ${other} exclude each other`,
+    );
 });
 
 test("a domain may have a port, and a URL in its place has no effect", async () => {

@@ -8,7 +8,11 @@ export type Status = {
   readonly state: string;
   readonly problems: readonly unknown[];
   readonly awaitsFinalize: boolean;
-  readonly nodes: readonly { readonly id: string; readonly state: string }[];
+  readonly nodes: readonly {
+    readonly id: string;
+    readonly state: string;
+    readonly sealKeyId?: string | null;
+  }[];
   readonly quorums: readonly {
     readonly name: string;
     readonly members: readonly string[];

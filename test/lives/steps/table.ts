@@ -8,6 +8,7 @@ import { keySteps, userSteps } from "./identities.ts";
 import { memberSteps, restartSteps } from "./members.ts";
 import { objectSteps } from "./objects.ts";
 import { importSteps } from "./old-store.ts";
+import { sealSteps } from "./sealing.ts";
 import { siteSteps } from "./second-site.ts";
 import { settingSteps } from "./settings.ts";
 import { storeSteps } from "./store.ts";
@@ -34,6 +35,7 @@ export const TOPICS: Readonly<Record<string, Topic>> = {
   keys: { side: "access", steps: keySteps, first: ["create a key"] },
   users: { side: "access", steps: userSteps, first: ["create a user"] },
   restarts: { side: "operation", steps: [...restartSteps, ...settingSteps] },
+  sealing: { side: "operation", steps: sealSteps, first: ["seal the nodes, or change their key"] },
   members: { side: "operation", steps: memberSteps },
   accidents: { side: "operation", steps: accidentSteps },
   backups: { side: "operation", steps: backupSteps, first: ["back up"] },

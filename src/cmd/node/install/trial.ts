@@ -87,7 +87,7 @@ export async function trySettings(service: ServiceSettings): Promise<Trial> {
     followsTls,
     ports,
     console,
-    isSealed: settings.seal !== null,
+    isSealed: settings.seal != null,
   };
 }
 

@@ -49,6 +49,7 @@ export function readSealSetting(dir: string, options: SealOptions): SealSetting 
   const source = given ?? record?.source ?? null;
   if (source === null || isRemoved) {
     const key = sealKeyOfDir(dir);
+    if (key !== null) holdSealKeys([key]);
     return key === null || isRemoved ? null : { key, source: null };
   }
   if (source.kind === "file" && liesWithin(dir, source.name))

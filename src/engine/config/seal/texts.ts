@@ -19,7 +19,7 @@ import {
 
 /** Matches the settings whose values are secret. A webhook's address often contains its credential. */
 export const SECRET_SETTING = /(Token|secretKey|^webhook.*endpoint)$/;
-const PRIVATE_KEY = /-----BEGIN [A-Z ]*PRIVATE KEY-----[^]*?-----END [A-Z ]*PRIVATE KEY-----/g;
+const PRIVATE_KEY = /-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----/gs;
 
 /** Replaces each sealed word in the text of a file by its secret. Throws SEAL_KEY or IDENTITY_CORRUPT. */
 export const openText = (path: string, text: string): string =>

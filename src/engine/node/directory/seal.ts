@@ -39,12 +39,12 @@ const CONFIG_NAME = /^(old-)?config\.toml(\.(bak|old|orig)|~)?$/;
 const pathsIn = (folder: string): string[] =>
   existsSync(folder) ? readdirSync(folder).map((name) => join(folder, name)) : [];
 
-function changeOf(path: string, key: SealKey | null): Change[] {
+function changeOf(dir: string, path: string, key: SealKey | null): Change[] {
   const before = readTextSync(path, CONFIG_LIMIT) ?? "";
   // A file that is not text would not come back as it was, and holds nothing that the node reads.
   if (before === "" || before.includes("\ufffd")) return [];
   const text = CONFIG_NAME.test(basename(path))
-    ? sealConfig(key, path, openConfig(path, before))
+    ? sealConfig(key, path, openConfig(join(dir, CONFIG_FILE), before))
     : sealText(key, openText(path, before));
   return text === before ? [] : [{ path, text }];
 }
@@ -67,7 +67,7 @@ function changesFor({ dir, tls, tokenFiles = [] }: NamedFiles, key: SealKey | nu
       // A link or a mount leads to a file that is kept elsewhere, and that others may read.
       const stat = lstatSync(path, { throwIfNoEntry: false });
       const isHere = stat?.isFile() === true && stat.dev === statSync(dir).dev;
-      return isHere ? changeOf(path, key) : [];
+      return isHere ? changeOf(dir, path, key) : [];
     } catch (error) {
       if (needed.includes(path)) throw error;
       return []; // such as a copy that an earlier key has sealed
@@ -129,15 +129,15 @@ function mustBeLasting({ tokenFiles = [] }: NamedFiles, { key, source }: SealSet
     });
 }
 
-/** Seals a directory with this setting, or unseals it without one. Throws NODE_RUNNING if that changes anything. */
+/** Seals a directory with this setting, or unseals it for null. Throws NODE_RUNNING if that changes anything. */
 export async function applySeal(
   node: NamedFiles,
-  setting: SealSetting | null,
+  setting: SealSetting | null | undefined,
   events?: EventLog,
 ): Promise<void> {
   const { dir } = node;
   const found = readSealRecord(dir);
-  if (found === null && setting === null) return;
+  if (setting === undefined || (found ?? setting) === null) return;
   const source = setting?.source?.kind === "command" ? null : (setting?.source ?? found?.source);
   const wanted = setting && { keyId: setting.key.id, source: source ?? null };
   const key = setting?.key ?? null;

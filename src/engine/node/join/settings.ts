@@ -59,8 +59,8 @@ export type StartSettings = {
   /** The outcome for each empty environment variable. `values` already includes the resulting removals. */
   readonly emptyVariables?: readonly VariableVerdict[];
   readonly isListenVariableEmpty?: boolean;
-  /** The key that seals the node's secrets. Without one they are kept in the clear. */
-  readonly seal: SealSetting | null;
+  /** The key that seals the node's secrets. Null keeps them in the clear, and undefined as they are. */
+  readonly seal?: SealSetting | null;
 };
 
 const PORT_MAX = 65_535;

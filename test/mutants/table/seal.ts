@@ -1,0 +1,53 @@
+/** Bugs that would leave a secret on a sealed node's disk, or lock a node out of its own secrets. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const byTest = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `seal.${name}`,
+  test: ["node/seal", title],
+  edits: [edit],
+});
+
+export const sealMutants: readonly Mutant[] = [
+  byTest("any-key-is-new", "a missing or wrong key", [
+    "!keys.some(({ id }) => id === record.keyId)",
+    "false",
+  ]),
+  byTest("key-beside-secrets", "a key that would not last", [
+    "liesWithin(dir, source.name)",
+    "false",
+  ]),
+  byTest("key-is-a-token", "a key that would not last", [
+    "tokenFiles.includes(source.name)",
+    "false",
+  ]),
+  byTest("key-changes-each-time", "a key that would not last", [
+    "sealKeysIn(source, output)[0].id !== key.id",
+    "false",
+  ]),
+  byTest("before-finalize", "until the upgrade is finalized", [
+    "clusterFormat >= SEAL_FORMAT",
+    "true",
+  ]),
+  byTest("record-comes-first", "a change of key that fails", [
+    "if («found === null && »wanted !== null) await writeSealRecord",
+    "",
+  ]),
+  byTest("skips-a-needed-file", "a damaged secret", ["needed.includes(path)", "false"]),
+  byTest("leaves-temporary-files", "no file has a secret", [
+    "...left.map((path) => ({ path, text: null })), ",
+    "",
+  ]),
+  byTest("leaves-former-blocks", "the former blocks", [
+    "await former.write(new Uint8Array(stat.size), 0, stat.size, 0);",
+    "",
+  ]),
+  byTest("erases-a-linked-file", "the former blocks", [
+    "former === null || «stat?.nlink !== 0»",
+    "false",
+  ]),
+  byTest("new-seed-in-clear", "what a sealed node writes", ["sealKeyOfDir(dirname(path))", "null"]),
+  byTest("new-token-in-clear", "what a sealed node writes", [
+    "storedConfigText(node.dir, text)",
+    "text",
+  ]),
+];

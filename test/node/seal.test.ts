@@ -1,0 +1,347 @@
+/** Sealing a node's directory, changing its key and unsealing it, without a process. */
+import { afterEach, expect, test } from "bun:test";
+import { generateKeyPairSync } from "node:crypto";
+import {
+  chmodSync,
+  closeSync,
+  cpSync,
+  existsSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { join } from "node:path";
+import * as fc from "fast-check";
+import { ROOT } from "../../scripts/docs/pages.ts";
+import { startSettingsOf } from "../../src/cmd/node/start-options.ts";
+import { readSeeds, writeSeeds } from "../../src/engine/config/auto-tls-files.ts";
+import { withValues } from "../../src/engine/config/checked-edit.ts";
+import { readSecret, replaceSecret } from "../../src/engine/config/cluster-secret.ts";
+import { loadNode } from "../../src/engine/config/config.ts";
+import { createSeedFile, readSeedFile } from "../../src/engine/config/identity-file.ts";
+import { portableConfig } from "../../src/engine/config/portable.ts";
+import { loadForCommand } from "../../src/engine/config/seal/for-command.ts";
+import { HELD_KEYS_VARIABLE, holdSealKeys } from "../../src/engine/config/seal/keys.ts";
+import { readSealRecord } from "../../src/engine/config/seal/record.ts";
+import { openConfig, openText, sealConfig } from "../../src/engine/config/seal/texts.ts";
+import { sealKeyOfLine, sealWord } from "../../src/engine/config/seal/words.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
+import { filesToSeal } from "../../src/engine/node/directory/seal.ts";
+import { applySettings } from "../../src/engine/node/join/settings.ts";
+import { filesBelow, secretsFoundIn } from "./secret-search.ts";
+import { UpBench } from "./up-bench.ts";
+
+const [KEY, NEW_KEY] = [
+  "the-first-seal-key-0123456789abcdef",
+  "the-second-seal-key-0123456789abcdef",
+];
+const [KEY_ID, NEW_KEY_ID] = [sealKeyOfLine(KEY).id, sealKeyOfLine(NEW_KEY).id];
+const FIXTURE = join(ROOT, "fixtures/formats/sealed-v1");
+
+/** Each start is another process, which holds no key at first. */
+const forgetKeys = (): void => void delete process.env[HELD_KEYS_VARIABLE];
+afterEach(forgetKeys);
+
+function start(dir: string, options: Record<string, unknown> = {}) {
+  forgetKeys();
+  return startSettingsOf({ dir, variables: {}, ...options }).then((settings) =>
+    applySettings(settings),
+  );
+}
+
+const textsIn = (dir: string): Record<string, string> =>
+  Object.fromEntries(
+    filesBelow(dir)
+      .filter((path) => !/\/(store|log|small)\/|accepts|lock\.node/.test(path.slice(dir.length)))
+      .map((path) => [path, readFileSync(path, "latin1")]),
+  );
+
+/** A node with a secret in every place where one can be. */
+async function prepared() {
+  const bench = await UpBench.open();
+  await createCluster(bench.data, { nodeCount: 1, knobs: {}, hosts: ["alpha"] });
+  const [dir, keyFile] = [join(bench.data, "a"), join(bench.folder, "seal-key")];
+  const put = (name: string, text: string): void =>
+    writeFileSync(join(dir, name), text, { mode: 0o600 });
+  const pem = generateKeyPairSync("ed25519")
+    .privateKey.export({ type: "pkcs8", format: "pem" })
+    .toString();
+  const secrets = {
+    identity: readSeedFile(join(dir, "identity")),
+    logKey: readSeedFile(join(dir, "log.key")),
+    clusterSecret: readSecret(dir)!,
+    replaced: createSeedFile(join(dir, "log.key.replaced-0a1b2c3d")),
+    aside: createSeedFile(join(dir, "cluster.secret.0123456789abcdef")),
+    draft: createSeedFile(join(dir, "identity.4711")),
+    temporary: createSeedFile(join(dir, ".cluster.secret.tmp")),
+    authority: "ab".repeat(48),
+    tlsKey: pem.split("\n")[1]!,
+    adminToken: (await loadNode(dir)).adminToken!,
+    readToken: "the-read-token-0123456789",
+    logToken: "a-log-token-0123456789",
+    singleToken: "the-token-of-a-single-node",
+    publishKey: "the-key-for-publishing",
+    hookAddress: "https://hooks.test/a-secret-path",
+    hookToken: "Bearer the-token-of-a-webhook",
+  };
+  await writeSeeds(dir, [secrets.authority]);
+  mkdirSync(join(dir, "tls"));
+  put("tls/both.pem", `the certificate\n${pem}`);
+  put("tls/read", `${secrets.readToken}\n`);
+  put("secret", `${secrets.singleToken}\n`);
+  const config = withValues(readFileSync(join(dir, "config.toml"), "utf8"), {
+    listen: { readTokenFile: "tls/read", logToken: secrets.logToken },
+    tls: { cert: "tls/both.pem", key: "tls/both.pem" },
+    publish: { accessKey: "publisher", secretKey: secrets.publishKey },
+  });
+  const hook = `[[webhook]] # "ours"\nname = "app"\nendpoint = "${secrets.hookAddress}"\nauthToken = "${secrets.hookToken}"\n`;
+  for (const name of ["config.toml", "config.toml~", "../old-config.toml"])
+    put(name, config + hook);
+  const keys = (...lines: string[]) => {
+    writeFileSync(keyFile, `${lines.join("\n")}\n`);
+    return { "seal-key-file": keyFile };
+  };
+  return {
+    dir,
+    top: bench.data,
+    keyFile,
+    secrets,
+    put,
+    keys,
+    [Symbol.asyncDispose]: () => bench[Symbol.asyncDispose](),
+  };
+}
+
+test("no file has a secret once it is sealed, and unsealing gives every file back", async () => {
+  await using node = await prepared();
+  const { dir, top, secrets } = node;
+  const found = new Set(secretsFoundIn(top, secrets).map((each) => each.split(" ")[0]));
+  expect([...found].sort()).toEqual(Object.keys(secrets).sort());
+  const { [join(dir, ".cluster.secret.tmp")]: _, ...before } = textsIn(top);
+  const [loaded, portable] = [await loadNode(dir), await portableConfig({ dir })];
+  await start(dir, node.keys(KEY));
+  expect(secretsFoundIn(top, { ...secrets, KEY })).toEqual([]);
+  expect(readFileSync(join(dir, "tls/both.pem"), "utf8")).toStartWith("the certificate\n");
+
+  forgetKeys();
+  expect(await loadNode(dir)).toEqual(loaded);
+  expect(await portableConfig({ dir })).toBe(portable);
+  const sealed = textsIn(top);
+  await start(dir, { variables: { CAIRN_SEAL_KEY_FILE: "", CAIRN_SEAL_KEY: "" } });
+  expect(textsIn(top)).toEqual(sealed);
+
+  await start(dir, node.keys(NEW_KEY, KEY));
+  expect(Object.values(textsIn(top)).join()).not.toContain(KEY_ID);
+  node.keys(NEW_KEY);
+  await start(dir, { "seal-key-file": "" });
+  expect(textsIn(top)).toEqual(before);
+});
+
+test("what a sealed node writes later is sealed too, and a pasted secret is at the next start", async () => {
+  await using node = await prepared();
+  const { dir, top } = node;
+  await start(dir, node.keys(KEY));
+  const later = {
+    secret: new Uint8Array(32).fill(7),
+    seed: "cd".repeat(48),
+    token: "a-later-token-0123456789",
+  };
+  await replaceSecret(dir, later.secret, []);
+  await writeSeeds(dir, [later.seed]);
+  const loaded = await start(dir, { variables: { CAIRN_SECRET: later.token } });
+  expect(secretsFoundIn(top, { ...node.secrets, ...later })).toEqual([]);
+  expect([readSecret(dir), await readSeeds(dir), loaded.adminToken]).toEqual([
+    later.secret,
+    [later.seed],
+    later.token,
+  ]);
+  expect(filesToSeal(loaded)).toEqual([]);
+
+  const pasted = "a-pasted-token-0123456789";
+  node.put("tls/read", `${pasted}\n${readFileSync(join(dir, "tls/read"), "utf8")}`);
+  expect(filesToSeal(loaded)).toEqual([join(dir, "tls/read")]);
+  expect(await start(dir)).toMatchObject({
+    readToken: pasted,
+    oldReadToken: node.secrets.readToken,
+  });
+  expect(secretsFoundIn(top, { pasted })).toEqual([]);
+});
+
+test("a missing or wrong key stops the start by its name, and changes nothing", async () => {
+  await using node = await prepared();
+  const { dir, top, keyFile } = node;
+  await start(dir, node.keys(KEY));
+  const sealed = textsIn(top);
+  const refused = (options: Record<string, unknown>, words: string, code = "SEAL_KEY") =>
+    expect(start(dir, options)).rejects.toMatchObject({
+      code,
+      message: expect.stringContaining(words),
+    });
+  await refused(
+    { variables: { CAIRN_SEAL_KEY: NEW_KEY } },
+    `sealed with the key ${KEY_ID}, but the variable CAIRN_SEAL_KEY has the key ${NEW_KEY_ID}`,
+  );
+  await refused({ "seal-key-command": "exit 3" }, "ended with status 3", "UNAVAILABLE");
+  await refused({ "seal-key-command": "yes 2>&-" }, "is not a seal key");
+  await refused(
+    { "seal-key-command": "true", ...node.keys(KEY) },
+    "exclude each other",
+    "BAD_OPTION",
+  );
+  await refused(node.keys(NEW_KEY), `the file ${keyFile} has the key ${NEW_KEY_ID}`);
+  for (const lines of [[""], ["short"], [NEW_KEY, NEW_KEY, KEY], ["é".repeat(40)]])
+    await refused(node.keys(...lines), `${keyFile} is not a seal key`);
+  rmSync(keyFile);
+  for (const options of [{}, { "seal-key-file": "" }])
+    await refused(options, `${keyFile} is missing`);
+  expect(textsIn(top)).toEqual(sealed);
+
+  for (const bytes of [
+    `\ufeff${KEY}\r\n\r\n`,
+    ` ${KEY}`,
+    Buffer.from(`\ufeff${KEY}\r\n`, "utf16le"),
+  ]) {
+    writeFileSync(keyFile, bytes);
+    await start(dir);
+  }
+  expect(textsIn(top)).toEqual(sealed);
+});
+
+test("a key that would not last, or would be stolen with the disk, seals nothing", async () => {
+  await using node = await prepared();
+  const { dir, top, keyFile } = node;
+  node.put("key", KEY);
+  symlinkSync(join(dir, "key"), `${keyFile}-link`);
+  const before = textsIn(top);
+  for (const [options, words] of [
+    [{ "seal-key-file": `${keyFile}-link` }, "would be stolen with it"],
+    [{ "seal-key-command": "cat /proc/sys/kernel/random/uuid" }, "another key each time"],
+    [{ ...node.keys(KEY), "secret-file": keyFile }, "holds a token"],
+  ] as const)
+    await expect(start(dir, options)).rejects.toThrow(words);
+  expect(textsIn(top)).toEqual(before);
+});
+
+test("a command is not stored, and a client needs no key if the admin token is elsewhere", async () => {
+  await using node = await prepared();
+  const { dir, top, keyFile, secrets } = node;
+  writeFileSync(keyFile, secrets.adminToken);
+  await start(dir, { "seal-key-command": `echo ${KEY}`, "secret-file": keyFile });
+  expect(secretsFoundIn(top, { KEY })).toEqual([]);
+  await expect(start(dir)).rejects.toThrow(
+    `sealed with the key ${KEY_ID}, but no seal key is given`,
+  );
+  expect(await loadForCommand(dir)).toMatchObject({
+    adminToken: secrets.adminToken,
+    logToken: secrets.adminToken,
+  });
+});
+
+test("nothing is sealed until the upgrade is finalized", async () => {
+  await using bench = await UpBench.open();
+  const dir = join(bench.folder, "a");
+  cpSync(join(ROOT, "fixtures/formats/s3-v5/a"), dir, { recursive: true });
+  for (const path of filesBelow(dir).filter((each) => each.endsWith(".gz")))
+    writeFileSync(path.slice(0, -3), Bun.gunzipSync(readFileSync(path)), { mode: 0o600 });
+  const before = textsIn(dir);
+  await expect(start(dir, { variables: { CAIRN_SEAL_KEY: KEY } })).rejects.toThrow("not finalized");
+  expect(textsIn(dir)).toEqual(before);
+});
+
+test("a change of key that fails still asks for the previous key, and any mix of files is finished", async () => {
+  await using node = await prepared();
+  const { dir, top } = node;
+  rmSync(join(dir, ".cluster.secret.tmp"));
+  const plain = textsIn(top);
+  await start(dir, node.keys(KEY));
+  const first = textsIn(top);
+  mkdirSync(join(dir, "tls/.read.tmp"));
+  await expect(start(dir, node.keys(NEW_KEY, KEY))).rejects.toThrow("EISDIR");
+  expect(readSealRecord(dir)?.keyId).toBe(KEY_ID);
+  rmSync(join(dir, "tls/.read.tmp"), { recursive: true });
+  await start(dir);
+  const second = textsIn(top);
+  const paths = Object.keys(plain);
+  const choices = fc.array(fc.constantFrom(plain, first, second), {
+    minLength: paths.length,
+    maxLength: paths.length,
+  });
+  const isFinished = fc.asyncProperty(choices, fc.boolean(), async (chosen, isUnsealed) => {
+    for (const [at, path] of paths.entries()) writeFileSync(path, chosen[at]![path]!, "latin1");
+    writeFileSync(join(dir, "seal.json"), first[join(dir, "seal.json")]!);
+    await start(dir, isUnsealed ? { "seal-key-file": "" } : {});
+    expect(textsIn(top)).toEqual(isUnsealed ? plain : second);
+  });
+  await fc.assert(isFinished, { numRuns: 8 });
+});
+
+test("the former blocks of a secret are overwritten, unless they still are a file's", async () => {
+  await using node = await prepared();
+  const { dir, keyFile } = node;
+  const former = openSync(join(dir, "identity"), "r");
+  linkSync(join(dir, "log.key"), `${keyFile}-copy`);
+  await start(dir, node.keys(KEY));
+  expect(new Set(readFileSync(former))).toEqual(new Set([0]));
+  closeSync(former);
+  expect(readSeedFile(`${keyFile}-copy`)).toEqual(node.secrets.logKey);
+});
+
+test("a damaged secret stops the start, and is never read as another one", async () => {
+  await using node = await prepared();
+  const { dir } = node;
+  await start(dir, node.keys(KEY));
+  node.put("cluster.secret", readFileSync(join(dir, "cluster.secret"), "utf8").slice(0, -9));
+  await expect(start(dir, node.keys(NEW_KEY, KEY))).rejects.toThrow(
+    "cluster.secret has a sealed secret that is damaged",
+  );
+  const word = sealWord(sealKeyOfLine(KEY), "a secret of some length");
+  const from = "cairn-sealed:".length;
+  const isRefused = fc.property(
+    fc.integer({ min: from, max: word.length - 2 }),
+    fc.constantFrom("", "A", "-", ":", "2"),
+    (at, put) => {
+      fc.pre(word[at] !== put);
+      expect(() => openText("/absent/file", word.slice(0, at) + put + word.slice(at + 1))).toThrow(
+        /damaged|is sealed with the key/,
+      );
+    },
+  );
+  fc.assert(isRefused);
+});
+
+test("a config keeps its meaning and its comments in any syntax", () => {
+  const key = sealKeyOfLine(KEY);
+  holdSealKeys([key]);
+  const text = `listen = { 'adminToken' = 'a\\"#-token' } # "cairn-sealed:old"\r\npublish.secretKey = """\nthe-key"""\n`;
+  const sealed = sealConfig(key, "config.toml", text);
+  expect(sealed).not.toMatch(/-token|the-key/);
+  expect(openConfig("config.toml", sealed)).toContain('# "cairn-sealed:old"\r\n');
+  expect(Bun.TOML.parse(openConfig("config.toml", sealed))).toEqual(Bun.TOML.parse(text));
+});
+
+test("the sealed files of format 1 open, and are what this release would write", async () => {
+  await using bench = await UpBench.open();
+  const dir = join(bench.folder, "a");
+  cpSync(join(FIXTURE, "a"), dir, { recursive: true });
+  for (const path of filesBelow(dir)) chmodSync(path, 0o600);
+  const expected = JSON.parse(readFileSync(join(FIXTURE, "secrets.json"), "utf8"));
+  const before = textsIn(dir);
+  const node = await start(dir, { variables: { CAIRN_SEAL_KEY: expected.sealKey } });
+  expect(textsIn(dir)).toEqual(before);
+  expect({
+    sealKey: expected.sealKey,
+    identity: node.seed.toHex(),
+    logKey: node.merge.logSeed?.toHex(),
+    clusterSecret: readSecret(dir)?.toHex(),
+    authority: (await readSeeds(dir))?.[0],
+    adminToken: node.adminToken,
+    logToken: node.logToken,
+  }).toEqual(expected);
+  const pem = join(dir, "tls-auto/node.pem");
+  expect(openText(pem, before[pem]!)).toContain("-----BEGIN PRIVATE KEY-----");
+  expect(existsSync(join(dir, "lock.node"))).toBe(false);
+});
