@@ -5,6 +5,7 @@
 
 import { envCommand } from "./access/env.ts";
 import { loginCommands } from "./access/login.ts";
+import { secretShow } from "./access/secret-show.ts";
 import { tlsCommands } from "./access/tls.ts";
 import { backupCommands } from "./backup/backup.ts";
 import { benchCommands } from "./bench/bench.ts";
@@ -79,6 +80,7 @@ export const registry: readonly CommandSpec[] = [
   witnessRun,
   configShow,
   secretRotate,
+  secretShow,
   ...tlsCommands,
   withLiveOption(repl, () => registry),
   rehearse,

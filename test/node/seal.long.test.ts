@@ -144,6 +144,10 @@ test("after rotations, a promotion and a new seal key, no directory has a secret
   for (const name of ["a", "b"]) await noteSecretsOf(name, "later");
   process.env["CAIRN_SEAL_KEY"] = NEW_KEY;
   await noteSecretsOf("c", "later").finally(() => delete process.env["CAIRN_SEAL_KEY"]);
+  const shown = await must("secret", "show", cluster.path("a", "log.key"));
+  writeFileSync(inFolder("log.key"), shown, { mode: 0o600 });
+  expect(shown).not.toContain("sealed");
+  expect(readSeedFile(inFolder("log.key"))).toEqual(secrets["logKey of a at first"] as Uint8Array);
   await must("node", "backup", cluster.path("a"), "--to", inFolder("copy"));
   await readsBack("--cluster", cluster.path("c"));
   await cluster.signal("b", "SIGKILL");

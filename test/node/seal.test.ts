@@ -310,7 +310,7 @@ test("a damaged secret stops the start, and is never read as another one", async
       );
     },
   );
-  fc.assert(isRefused);
+  await fc.assert(isRefused);
 });
 
 test("a config keeps its meaning and its comments in any syntax", () => {

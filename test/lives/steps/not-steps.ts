@@ -12,7 +12,7 @@ export const NOT_STEPS: Readonly<Record<string, readonly string[]>> = {
     s3 issuer list, s3 role list, s3 status, debug store get, debug store list, debug store dump,
     debug store check, debug store digest, debug store diff, volume list, volume status, volume snapshot list,
     debug volume diff, debug volume txns, config show, tls ca, debug capture, capture-part, explain,
-    completion, man, version, complete`),
+    completion, man, version, complete, secret show`),
   "It acts only on a simulated cluster, or on one that it makes and deletes itself.": list(`
     demo, tour, repl, rehearse, debug sim run, debug sim grid, debug bench merge, debug bench kv,
     debug bench sync, debug bench volume, debug bench s3`),
