@@ -120,7 +120,9 @@ test("a running cluster is sealed one node at a time, and status and doctor name
   expect(before).toContain("tlsKey of a at first in tls-auto/node.pem");
   writeKeys(KEY);
   await restart("a", `${sealedOn(KEY, "a")}; not sealed on b, c`);
-  expect((await run("doctor")).stdout).toContain("is not sealed as other nodes are");
+  const { stdout } = await run("doctor");
+  expect(stdout).toContain("is not sealed as other nodes are");
+  expect(stdout).toContain("is on the same disk as its directory");
   await restart("b", `${sealedOn(KEY, "a, b")}; not sealed on c`);
   // An empty node gets the secrets from a sealed member, and seals them from the first write on.
   await cluster.loseDisk("c");

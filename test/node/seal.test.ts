@@ -30,7 +30,7 @@ import { readSealRecord } from "../../src/engine/config/seal/record.ts";
 import { openConfig, openText, sealConfig } from "../../src/engine/config/seal/texts.ts";
 import { sealKeyOfLine, sealWord } from "../../src/engine/config/seal/words.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { filesToSeal } from "../../src/engine/node/directory/seal.ts";
+import { sealGapsOf } from "../../src/engine/node/directory/seal.ts";
 import { applySettings } from "../../src/engine/node/join/settings.ts";
 import { filesBelow, secretsFoundIn } from "./secret-search.ts";
 import { UpBench } from "./up-bench.ts";
@@ -159,11 +159,11 @@ test("what a sealed node writes later is sealed too, and a pasted secret is at t
     [later.seed],
     later.token,
   ]);
-  expect(filesToSeal(loaded)).toEqual([]);
+  expect(sealGapsOf(loaded)).toEqual({ files: [], keyOnSameDisk: node.keyFile });
 
   const pasted = "a-pasted-token-0123456789";
   node.put("tls/read", `${pasted}\n${readFileSync(join(dir, "tls/read"), "utf8")}`);
-  expect(filesToSeal(loaded)).toEqual([join(dir, "tls/read")]);
+  expect(sealGapsOf(loaded)?.files).toEqual([join(dir, "tls/read")]);
   expect(await start(dir)).toMatchObject({
     readToken: pasted,
     oldReadToken: node.secrets.readToken,

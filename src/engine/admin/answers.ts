@@ -342,7 +342,7 @@ export const machineSchema = {
     dropsLargePackets: flag,
   }),
   exposedFiles: list({ path: text, mode: text }),
-  filesToSeal: optional(texts),
+  sealGaps: optional(orNull({ files: texts, keyOnSameDisk: orNull(text) })),
   /** The client ports that are not on loopback. */
   openPorts: list({ name: text, address: text }),
   hasTls: flag,

@@ -168,7 +168,7 @@ export const checkKeyFiles = ({ nodes }: Survey): CheckFinding[] =>
 export function checkSeals({ nodes }: Survey): CheckFinding[] {
   if (!nodes.some(({ status }) => status?.security.sealKeyId)) return [];
   return nodes.flatMap(({ id: node, status, facts }) => {
-    const gist = `node ${node} has secrets that are not sealed`;
+    const gist = `the disk of node ${node} gives away secrets`;
     if (status !== null && !status.security.sealKeyId) {
       const problem =
         "it is not sealed as other nodes are, so its disk gives away the cluster's secrets";
@@ -179,12 +179,17 @@ export function checkSeals({ nodes }: Survey): CheckFinding[] {
         fix: "give it --seal-key-file or --seal-key-command, and restart it",
       };
     }
-    return (facts?.filesToSeal ?? []).map((path) => ({
-      node,
+    const { files = [], keyOnSameDisk = null } = facts?.sealGaps ?? {};
+    const found = files.map((path) => ({
       problem: `${path} has a secret that is not sealed yet`,
-      gist,
       fix: "restart the node, which seals it",
     }));
+    if (keyOnSameDisk !== null)
+      found.push({
+        problem: `its seal key ${keyOnSameDisk} is on the same disk as its directory, and would be stolen with it`,
+        fix: "take the key from another disk, a TPM or a command (docs/reference/sealing.md)",
+      });
+    return found.map((each) => ({ node, gist, ...each }));
   });
 }
 

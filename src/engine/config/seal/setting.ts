@@ -7,7 +7,7 @@ import { resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { asOwnerOf } from "../../store/os/owner.ts";
 import { holdSealKeys, otherKeyText, sealKeyOfDir } from "./keys.ts";
-import { readSealRecord } from "./record.ts";
+import { readSealRecord, type SealRecord } from "./record.ts";
 import { readSealKeys, SEAL_KEY_VARIABLE, type SealKeySource, type SealKeys } from "./sources.ts";
 import type { SealKey } from "./words.ts";
 
@@ -57,14 +57,29 @@ export function readSealSetting(dir: string, options: SealOptions): SealSetting 
       "BAD_OPTION",
       `the seal key ${source.name} is in the node's directory, and would be stolen with it: move it to another disk`,
     );
-  const read = (): SealKeys => readSealKeys(source, options.env);
-  const keys = source.kind === "command" ? asOwnerOf(dir, read) : read();
-  // Another key must never pass for a new one, since it may be any file that was named by mistake.
-  if (record !== null && !keys.some(({ id }) => id === record.keyId))
-    throw new EngineError(
-      "SEAL_KEY",
-      `${dir} is sealed with the key ${record.keyId}, but ${otherKeyText(source, keys)}`,
-    );
+  const keys = keysOpening(dir, record, source, options.env);
   holdSealKeys(keys);
   return { key: keys[0], source };
+}
+
+/** Reads a source, which must have the key that the directory is sealed with. */
+function keysOpening(
+  dir: string,
+  record: SealRecord | null,
+  source: SealKeySource,
+  env: NodeJS.ProcessEnv,
+): SealKeys {
+  const read = (): SealKeys => readSealKeys(source, env);
+  try {
+    const keys = source.kind === "command" ? asOwnerOf(dir, read) : read();
+    // Another key must never pass for a new one, since it may be any file that was named by mistake.
+    if (record !== null && !keys.some(({ id }) => id === record.keyId))
+      throw new EngineError("SEAL_KEY", otherKeyText(source, keys));
+    return keys;
+  } catch (cause) {
+    if (record === null || !(cause instanceof EngineError) || cause.code !== "SEAL_KEY")
+      throw cause;
+    const text = `${dir} is sealed with the key ${record.keyId}, but ${cause.message}`;
+    throw new EngineError("SEAL_KEY", text, { cause });
+  }
 }

@@ -76,14 +76,19 @@ function changesFor({ dir, tls, tokenFiles = [] }: NamedFiles, key: SealKey | nu
   return [...left.map((path) => ({ path, text: null })), ...changes];
 }
 
-/** Lists the files of a sealed node to which a secret was added since its start. */
-export function filesToSeal(node: NamedFiles): string[] {
+/** What the disk of a sealed node still gives away: files with a secret that was added since its start, and the key's file. */
+type SealGaps = { readonly files: string[]; readonly keyOnSameDisk: string | null };
+
+/** Returns null if the node is not sealed. */
+export function sealGapsOf(node: NamedFiles): SealGaps | null {
   try {
-    const key = sealKeyOfDir(node.dir);
-    const changes = key === null ? [] : changesFor(node, key);
-    return changes.flatMap(({ path, text }) => (text === null ? [] : path));
+    const [key, source] = [sealKeyOfDir(node.dir), readSealRecord(node.dir)?.source];
+    if (key === null) return null;
+    const files = changesFor(node, key).flatMap(({ path, text }) => (text === null ? [] : path));
+    const isNear = source?.kind === "file" && statSync(source.name).dev === statSync(node.dir).dev;
+    return { files, keyOnSameDisk: isNear ? source.name : null };
   } catch {
-    return []; // the check of the next start reports a file that does not open
+    return null; // the check of the next start reports a file that does not open
   }
 }
 

@@ -24,7 +24,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
     dropsLargePackets: false,
   })),
   exposedFiles: [],
-  filesToSeal: [],
+  sealGaps: null,
   openPorts: [],
   waiting: undefined,
   backlog: undefined,

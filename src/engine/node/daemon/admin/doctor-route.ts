@@ -16,7 +16,7 @@ import { futureOf, toPromise } from "../../../host/task.ts";
 import { endpointText, isLoopback } from "../../../os/endpoint.ts";
 import { memoryLimit } from "../../../os/memory-limit.ts";
 import { spaceOf } from "../../../store/os/file-system.ts";
-import { filesToSeal } from "../../directory/seal.ts";
+import { sealGapsOf } from "../../directory/seal.ts";
 import type { S3Host } from "../../s3/host.ts";
 import { isNearlyFull } from "../../store/disk.ts";
 import { type ProbedPeer, probePeer } from "../peer-probe.ts";
@@ -67,7 +67,7 @@ export function doctorRoute(
         isLow: isNearlyFull(space),
       },
       exposedFiles: exposedFiles(node.dir, node),
-      filesToSeal: filesToSeal(node),
+      sealGaps: sealGapsOf(node),
       openPorts: [...CLIENT_PORTS, "console" as const].flatMap((name) => {
         const at = name === "console" ? s3.consoleAt : node.listen[name];
         return at === null || isLoopback(at.host) ? [] : { name, address: endpointText(at) };
