@@ -29,13 +29,13 @@ export const sealMutants: readonly Mutant[] = [
     "true",
   ]),
   byTest("record-comes-first", "a change of key that fails", [
-    "if («found === null && »wanted !== null) await writeSealRecord",
-    "",
+    "if («found === null» && wanted !== null) await writeSealRecord",
+    "true",
   ]),
   byTest("skips-a-needed-file", "a damaged secret", ["needed.includes(path)", "false"]),
   byTest("leaves-temporary-files", "no file has a secret", [
-    "...left.map((path) => ({ path, text: null })), ",
-    "",
+    "...«left».map((path) => ({ path, text: null }))",
+    "[]",
   ]),
   byTest("leaves-former-blocks", "the former blocks", [
     "await former.write(new Uint8Array(stat.size), 0, stat.size, 0);",
