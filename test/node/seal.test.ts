@@ -77,7 +77,7 @@ async function prepared() {
     replaced: createSeedFile(join(dir, "log.key.replaced-0a1b2c3d")),
     aside: createSeedFile(join(dir, "cluster.secret.0123456789abcdef")),
     draft: createSeedFile(join(dir, "identity.4711")),
-    temporary: createSeedFile(join(dir, ".cluster.secret.tmp")),
+    temporary: createSeedFile(join(dir, ".cluster.secret.0f.tmp")),
     authority: "ab".repeat(48),
     tlsKey: pem.split("\n")[1]!,
     adminToken: (await loadNode(dir)).adminToken!,
@@ -121,7 +121,7 @@ test("no file has a secret once it is sealed, and unsealing gives every file bac
   const { dir, top, secrets } = node;
   const found = new Set(secretsFoundIn(top, secrets).map((each) => each.split(" ")[0]));
   expect([...found].sort()).toEqual(Object.keys(secrets).sort());
-  const { [join(dir, ".cluster.secret.tmp")]: _, ...before } = textsIn(top);
+  const { [join(dir, ".cluster.secret.0f.tmp")]: _, ...before } = textsIn(top);
   const [loaded, portable] = [await loadNode(dir), await portableConfig({ dir })];
   await start(dir, node.keys(KEY));
   expect(secretsFoundIn(top, { ...secrets, KEY })).toEqual([]);
@@ -152,6 +152,7 @@ test("what a sealed node writes later is sealed too, and a pasted secret is at t
   };
   await replaceSecret(dir, later.secret, []);
   await writeSeeds(dir, [later.seed]);
+  expect(secretsFoundIn(top, { ...node.secrets, ...later })).toEqual([]);
   const loaded = await start(dir, { variables: { CAIRN_SECRET: later.token } });
   expect(secretsFoundIn(top, { ...node.secrets, ...later })).toEqual([]);
   expect([readSecret(dir), await readSeeds(dir), loaded.adminToken]).toEqual([
@@ -255,7 +256,7 @@ test("nothing is sealed until the upgrade is finalized", async () => {
 test("a change of key that fails still asks for the previous key, and any mix of files is finished", async () => {
   await using node = await prepared();
   const { dir, top } = node;
-  rmSync(join(dir, ".cluster.secret.tmp"));
+  rmSync(join(dir, ".cluster.secret.0f.tmp"));
   const plain = textsIn(top);
   await start(dir, node.keys(KEY));
   const first = textsIn(top);
