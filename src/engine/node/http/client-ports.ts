@@ -50,7 +50,7 @@ export class ClientPorts {
   readonly times = new RequestTimes();
   private readonly node: NodeSettings;
   private readonly events: EventLog;
-  private readonly sealKeyId: string | null;
+  private sealKeyId: string | null = null;
   private readonly descriptors: ClientDescriptors;
   private localUsers: LocalUsers = [];
   private certificate: Certificate | null = null;
@@ -62,7 +62,6 @@ export class ClientPorts {
   constructor(node: NodeSettings, events: EventLog, mark: (name: string) => void) {
     this.node = node;
     this.events = events;
-    this.sealKeyId = readSealRecord(node.dir)?.keyId ?? null;
     this.descriptors = new ClientDescriptors((port) => mark(`clients.refused.${port}`));
   }
 
@@ -75,6 +74,7 @@ export class ClientPorts {
       this.events.warn("listen.localUsers names a user that this machine does not have", { user }),
     );
     logRefusedCertificates(this.events.access.log);
+    this.sealKeyId = readSealRecord(this.node.dir)?.keyId ?? null;
     const stopRenewals = tls?.auto ? await this.startRenewals(tls.auto) : null;
     const issued = tls?.auto ? [tls.cert, tls.ca] : [];
     const files = tls && [tls.cert, tls.key, tls.ca, tls.clientCert, tls.clientKey, tls.clientCa];
