@@ -43,6 +43,7 @@ import { minioMutants } from "./table/s3-minio.ts";
 import { watchMutants } from "./table/s3-watch.ts";
 import { websiteMutants } from "./table/s3-website.ts";
 import { scrubMutants } from "./table/scrubs.ts";
+import { sealMutants } from "./table/seal.ts";
 import { settingsMutants } from "./table/settings.ts";
 import { slowMutants } from "./table/slow.ts";
 import { slowDataMutants } from "./table/slow-data.ts";
@@ -106,6 +107,7 @@ export const mutants: readonly Mutant[] = [
   ...openAccessMutants,
   ...authorityMutants,
   ...secretMutants,
+  ...sealMutants,
   ...slowMutants,
   ...slowDataMutants,
   ...smallSiteMutants,

@@ -124,6 +124,9 @@ spec:
             - { name: CAIRN_{{ upper $token }}_TOKEN_FILE, value: /etc/cairn/{{ $token }}-token }
             {{- end }}
             {{- end }}
+            {{- if .Values.sealKeySecretName }}
+            - { name: CAIRN_SEAL_KEY_FILE, value: /etc/cairn-seal/seal-key }
+            {{- end }}
             {{- if $tls.auto }}
             - { name: CAIRN_TLS, value: auto }
             {{- end }}
@@ -229,6 +232,9 @@ spec:
             {{- range $at, $secret := $tls.publicSecretNames }}
             - { name: public-{{ $at }}, mountPath: {{ print "/etc/cairn-public/" $secret | quote }}, readOnly: true }
             {{- end }}
+            {{- if .Values.sealKeySecretName }}
+            - { name: seal, mountPath: /etc/cairn-seal, readOnly: true }
+            {{- end }}
             {{- if .Values.s3.secretName }}
             - { name: s3, mountPath: /etc/cairn-s3, readOnly: true }
             {{- end }}
@@ -260,6 +266,10 @@ spec:
         {{- range $at, $secret := $tls.publicSecretNames }}
         - name: public-{{ $at }}
           secret: { secretName: {{ quote $secret }}, defaultMode: 0440, optional: true }
+        {{- end }}
+        {{- with .Values.sealKeySecretName }}
+        - name: seal
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
         {{- end }}
         {{- with .Values.s3.secretName }}
         - name: s3

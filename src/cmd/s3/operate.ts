@@ -3,7 +3,7 @@
  * `scrub` start a job on every node and poll it.
  */
 
-import type { JobReport } from "../../engine/admin/answers.ts";
+import type { JobReport } from "../../engine/admin/job-answers.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { formatDuration } from "../../engine/base/units.ts";

@@ -14,15 +14,12 @@ import {
   orNull,
   type ReceivedJson,
   type SentJson,
-  type Shape,
   text,
   texts,
   uint,
-  uncheckedObject,
 } from "../base/shape.ts";
 import type { Damage, PendingStep } from "../http/health.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
-import type { LostObject, LostObjects } from "../s3/chunks/repair/lost.ts";
 import type { PauseStep } from "../sync/phases.ts";
 import type { MirrorStatus, VolumeStatus } from "../volume/status.ts";
 
@@ -180,6 +177,7 @@ export const nodeStatus = {
     publicCerts: optional(list({ folder: text, expires: orNull(text), fault: orNull(text) })),
     listen: { s3: orNull(text) },
     oldTokens: texts,
+    sealKeyId: optional(orNull(text)),
     clientCaPorts: texts,
     /** The state of the cluster's own TLS authority on this node, or null without `tls.auto`. */
     authority: optional(orNull(oneOf("provisional", "rotating", "settled"))),
@@ -268,6 +266,7 @@ export const overviewSchema = {
     sync: orNull({ percent: number }),
     disk: optional(orNull({ freeBytes: number, totalBytes: number })),
     disks: optional(list(dataDisk)),
+    sealKeyId: optional(orNull(text)),
   }),
   s3: optional(
     orNull({ coding: optional(orNull(codingSummary)), lossesSurvived: optional(number) }),
@@ -342,6 +341,7 @@ export const machineSchema = {
     dropsLargePackets: flag,
   }),
   exposedFiles: list({ path: text, mode: text }),
+  sealGaps: optional(orNull({ files: texts, keyOnSameDisk: orNull(text) })),
   /** The client ports that are not on loopback. */
   openPorts: list({ name: text, address: text }),
   hasTls: flag,
@@ -552,48 +552,4 @@ export const accessKey = {
   isRevoked: flag,
   wasRoot: optional(flag),
   isUnreadable: optional(flag),
-};
-
-const tally = { chunks: uint, bytes: number };
-const repaired = { ...tally, damaged: uint, repaired: uint, copied: uint, failed: uint };
-const lostObject = { bucket: text, key: text, versionId: text, isCurrent: flag };
-const lost = {
-  lost: optional(list(lostObject satisfies Record<keyof LostObject, Shape>)),
-  lostCount: optional(uint),
-} satisfies Record<keyof LostObjects, Shape>;
-
-/** What each job of S3 reports, while it runs and at its end. */
-export const JOB_REPORTS = {
-  expire: { versions: uint, uploads: uint },
-  collect: {
-    live: tally,
-    pending: tally,
-    waiting: tally,
-    deleted: tally,
-    held: tally,
-  },
-  scrub: { ...repaired, ...lost },
-  census: {
-    chunks: uint,
-    short: uint,
-    shortBytes: number,
-    last: uint,
-    lastBytes: number,
-    coded: optional(uint),
-    converted: optional(uint),
-    neededBytes: optional(number),
-    eligibleBytes: optional(number),
-    roomBytes: optional(number),
-    ...lost,
-  },
-  relieve: { ...repaired, ...lost },
-  reseal: { keys: uint, objects: uint, rootAccounts: optional(texts) },
-};
-export type JobName = keyof typeof JOB_REPORTS;
-export type JobReport<Name extends JobName> = ReceivedJson<(typeof JOB_REPORTS)[Name]>;
-
-export const jobSchema = {
-  name: text,
-  isDone: flag,
-  report: uncheckedObject<(typeof JOB_REPORTS)[JobName]>(),
 };

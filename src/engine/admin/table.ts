@@ -31,7 +31,6 @@ import {
   codingSummary,
   comparisonSchema,
   dataDisk,
-  jobSchema,
   machineSchema,
   mapMember,
   nodeStatus,
@@ -47,6 +46,7 @@ import {
   volumeSchema,
   waitSchema,
 } from "./answers.ts";
+import { jobSchema } from "./job-answers.ts";
 
 export type RouteSpec = {
   /** Who may call the route besides the administrator. No route for readers returns a value or a secret. */

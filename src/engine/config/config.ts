@@ -15,7 +15,7 @@ import type { DataConfig } from "../host/disks.ts";
 import { SCRUB_PERIOD_MS } from "../host/scrub-schedule.ts";
 import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../kv/settings.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
+import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import type { PaxosMember as Voter } from "../paxos/cluster/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../wire/identity.ts";
@@ -23,18 +23,15 @@ import { BIRTH_BYTES } from "../wire/paxos-messages.ts";
 import { readDataConfig } from "./data-config.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { defaultChunkLanes, defaultLanes, LANES_MAX } from "./lanes-config.ts";
+import { endpointSchema, type ListenConfig, readListen } from "./listen-config.ts";
 import { DEFAULT_LAYOUT, PROCESS_LAYOUTS, type ProcessLayout } from "./process-layout.ts";
 import { type PublishConfig, readPublishConfig } from "./publish-config.ts";
-import { proxySchema, type RequestsConfig, readRequestsConfig } from "./requests-config.ts";
+import { type RequestsConfig, readRequestsConfig } from "./requests-config.ts";
 import { readRunning } from "./running.ts";
 import { readS3Config, type S3Config } from "./s3-config.ts";
-import {
-  type NodeTokens,
-  readPublicCerts,
-  readTls,
-  readTokens,
-  type TlsFiles,
-} from "./security-config.ts";
+import { sealKeyOfDir } from "./seal/keys.ts";
+import { openConfig, sealConfig } from "./seal/texts.ts";
+import { readTls, type TlsFiles } from "./security-config.ts";
 import {
   choiceSchema,
   durationSchema,
@@ -89,32 +86,13 @@ export type MemberConfig = {
   readonly voter: { readonly number: number; readonly birth: Uint8Array } | null;
 };
 
-export type NodeConfig = NodeTokens & {
+export type NodeConfig = ListenConfig & {
   readonly dir: string;
-  /** The paths of the files that have tokens. */
-  readonly tokenFiles: readonly string[];
   /** The cluster's 32-byte ID. */
   readonly clusterId: Uint8Array;
   readonly self: MemberConfig;
   /** All members, including this node, sorted by name. */
   readonly members: readonly MemberConfig[];
-  readonly listen: {
-    readonly peer: Endpoint;
-    readonly admin: Endpoint;
-    readonly log: Endpoint;
-  } & Readonly<Record<ServicePort | "console" | "website", Endpoint | null>>;
-  /** Whether the website port speaks plain HTTP, although the node has TLS. */
-  readonly websitePlain: boolean;
-  /** The folders with the certificates that clients get by asking for one of their names. */
-  readonly publicCerts: readonly string[];
-  /** Whether NBD clients may connect without TLS. */
-  readonly nbdAllowPlain: boolean;
-  /** The further users of this machine who need no credentials, by name or ID. */
-  readonly localUsers: readonly string[];
-  /** The addresses and ranges whose `X-Forwarded-For` is believed. */
-  readonly proxies: readonly string[];
-  /** The URL advertised to etcd clients, if it differs from the listen address. */
-  readonly etcdUrl: string | null;
   readonly tls: TlsFiles | null;
   /** Ed25519 seed of this node's links. */
   readonly seed: Uint8Array;
@@ -162,10 +140,6 @@ const hexSchema = (bytes: number): TomlSchema<Uint8Array> => ({
   parse: (value) =>
     typeof value === "string" && value.length === 2 * bytes ? fromHex(value) : null,
 });
-const endpointSchema: TomlSchema<Endpoint> = {
-  what: "HOST:PORT",
-  parse: (value) => (typeof value === "string" ? parseEndpoint(value) : null),
-};
 const keySchema: TomlSchema<Uint8Array> = {
   what: "a public key, ed25519: and base64",
   parse: (value) => {
@@ -184,7 +158,7 @@ export type NodeSettings = Omit<NodeConfig, "seed" | "merge"> & {
 
 /** Reads and validates a node's directory. `text`, if given, is used instead of its config file. */
 export async function loadNode(dir: string, text?: string): Promise<NodeConfig> {
-  const file = new TomlFile(join(dir, CONFIG_FILE), text ?? (await readConfig(dir)));
+  const file = openedFile(join(dir, CONFIG_FILE), text ?? (await readStoredText(dir)));
   const settings = settingsIn(dir, file);
   const { self, merge } = settings;
   const seed = readSeedFile(join(dir, IDENTITY_FILE));
@@ -203,7 +177,10 @@ export const parseNodeSettings = (
   dir: string,
   text: string,
   name = join(dir, CONFIG_FILE),
-): NodeSettings => settingsIn(dir, new TomlFile(name, text));
+): NodeSettings => settingsIn(dir, openedFile(name, text));
+
+const openedFile = (name: string, text: string): TomlFile =>
+  new TomlFile(name, openConfig(name, text));
 
 export const loadSettings = async (dir: string): Promise<NodeSettings> =>
   parseNodeSettings(dir, await readConfig(dir));
@@ -354,93 +331,6 @@ export const originSchema = textSchema(
   /^[\x21-\x2a\x2c-\x7e]{1,200}$/,
 );
 
-const clientUrlSchema: TomlSchema<string> = {
-  what: "a URL such as https://HOST:PORT, without a path",
-  parse: (value) =>
-    typeof value === "string" &&
-    /^https?:\/\/[\w.:[\]-]{1,200}:\d+$/.test(value) &&
-    URL.canParse(value)
-      ? value
-      : null,
-};
-
-const userNameSchema = textSchema("a user's name or ID, or *", /^(\*|\w[\w.@$-]{0,255})$/);
-const localUserSchema: TomlSchema<string> = {
-  ...userNameSchema,
-  parse: (value) => userNameSchema.parse(typeof value === "number" ? String(value) : value),
-};
-
-function readListen(
-  section: TomlSection,
-  tls: TlsFiles | null,
-  dir: string,
-): NodeTokens &
-  Pick<
-    NodeConfig,
-    | "tokenFiles"
-    | "listen"
-    | "nbdAllowPlain"
-    | "localUsers"
-    | "proxies"
-    | "etcdUrl"
-    | "websitePlain"
-    | "publicCerts"
-  > {
-  const listen = {
-    peer: section.take("peer", endpointSchema),
-    admin: section.take("admin", endpointSchema),
-    log: section.take("log", endpointSchema),
-    nbd: section.maybe("nbd", endpointSchema),
-    s3: section.maybe("s3", endpointSchema),
-    etcd: section.maybe("etcd", endpointSchema),
-    console: section.maybe("console", endpointSchema),
-    website: section.maybe("website", endpointSchema),
-  };
-  for (const port of ["console", "website"] as const)
-    if (listen[port] !== null && listen.s3 === null) section.refuse(port, "needs listen.s3");
-  const websitePlain = section.maybe("websitePlain", flagSchema) === true;
-  const publicCerts = readPublicCerts(section, tls, dir);
-  const nbdAllowPlain = section.maybe("nbdAllowPlain", flagSchema) === true;
-  // Without TLS, nbdAllowPlain has no other meaning than to admit anyone.
-  const admitsAnyone =
-    section.maybe("nbdAllowAnyone", flagSchema) === true || (nbdAllowPlain && tls === null);
-  const isNbdGuarded = tls?.clientCaPorts.includes("nbd") === true;
-  if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !isNbdGuarded && !admitsAnyone)
-    section.refuse(
-      "nbd",
-      `is ${endpointText(listen.nbd)}, but NBD has no passwords, so anyone who reaches it could read and write every volume: listen on 127.0.0.1 and use \`cairn volume attach NAME\`, require client certificates with tls.clientCa, or set listen.nbdAllowAnyone = true`,
-    );
-  if (nbdAllowPlain && isNbdGuarded)
-    section.refuse(
-      "nbdAllowPlain",
-      "would admit NBD clients without the certificate of tls.clientCa",
-    );
-  const etcdUrl = section.maybe("etcdUrl", clientUrlSchema);
-  if (etcdUrl !== null && listen.etcd === null) section.refuse("etcdUrl", "needs listen.etcd");
-  const localUsers = section.maybe("localUsers", listSchema(localUserSchema)) ?? [];
-  const proxies = section.maybe("proxies", listSchema(proxySchema)) ?? [];
-  const tokens = readTokens(section, dir);
-  for (const port of ["admin", "etcd"] as const) {
-    const at = listen[port];
-    if (at !== null && !isLoopback(at.host) && tokens.adminToken === null)
-      section.refuse(
-        port,
-        `is ${endpointText(at)}, which other machines can reach: set listen.adminToken, or listen on 127.0.0.1`,
-      );
-  }
-  section.end();
-  return {
-    listen,
-    nbdAllowPlain,
-    localUsers,
-    proxies,
-    etcdUrl,
-    websitePlain,
-    publicCerts,
-    ...tokens,
-  };
-}
-
 function readMember(section: TomlSection): MemberConfig {
   const member = {
     name: section.take("name", nameSchema),
@@ -580,7 +470,15 @@ export function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
   return seed;
 }
 
-export async function readConfig(dir: string): Promise<string> {
+/** Reads the text of `config.toml`, with its sealed values opened. */
+export const readConfig = async (dir: string): Promise<string> =>
+  openConfig(join(dir, CONFIG_FILE), await readStoredText(dir));
+
+/** The text to write as `config.toml`, whose secret values are sealed if the directory is. */
+export const storedConfigText = (dir: string, text: string): string =>
+  sealConfig(sealKeyOfDir(dir), join(dir, CONFIG_FILE), text);
+
+export async function readStoredText(dir: string): Promise<string> {
   const path = join(dir, CONFIG_FILE);
   try {
     return await readText(path, CONFIG_LIMIT);

@@ -164,6 +164,35 @@ export const checkKeyFiles = ({ nodes }: Survey): CheckFinding[] =>
     })),
   );
 
+/** Reports secrets in the clear, once any node is sealed. Every node has the secrets of the whole cluster. */
+export function checkSeals({ nodes }: Survey): CheckFinding[] {
+  if (!nodes.some(({ status }) => status?.security.sealKeyId)) return [];
+  return nodes.flatMap(({ id: node, status, facts }) => {
+    const gist = `the disk of node ${node} gives away secrets`;
+    if (status !== null && !status.security.sealKeyId) {
+      const problem =
+        "it is not sealed as other nodes are, so its disk gives away the cluster's secrets";
+      return {
+        node,
+        problem,
+        gist,
+        fix: "give it --seal-key-file or --seal-key-command, and restart it",
+      };
+    }
+    const { files = [], keyOnSameDisk = null } = facts?.sealGaps ?? {};
+    const found = files.map((path) => ({
+      problem: `${path} has a secret that is not sealed yet`,
+      fix: "restart the node, which seals it",
+    }));
+    if (keyOnSameDisk !== null)
+      found.push({
+        problem: `its seal key ${keyOnSameDisk} is on the same disk as its directory, and would be stolen with it`,
+        fix: "take the key from another disk, a TPM or a command (docs/reference/sealing.md)",
+      });
+    return found.map((each) => ({ node, gist, ...each }));
+  });
+}
+
 /** Reports access keys and public buckets that earlier settings created, and that no node's settings name now. */
 export function leftoverAccess({ nodes }: Survey): CheckFinding[] {
   const reports = nodes.flatMap(({ facts }) => facts?.access ?? []);

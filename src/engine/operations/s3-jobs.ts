@@ -3,7 +3,7 @@
  * command is interrupted.
  */
 
-import { JOB_REPORTS, type JobName, type JobReport } from "../admin/answers.ts";
+import { JOB_REPORTS, type JobName, type JobReport } from "../admin/job-answers.ts";
 import type { BodyOf } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";

@@ -12,6 +12,7 @@ import { trustOfNode } from "../../calls/client-trust.ts";
 import type { NodeSettings } from "../../config/config.ts";
 import { watchFiles } from "../../config/file-watch.ts";
 import { proxyRangesOf } from "../../config/requests-config.ts";
+import { readSealRecord } from "../../config/seal/record.ts";
 import { type AutoTls, tokenRotations } from "../../config/security-config.ts";
 import type { PendingStep } from "../../http/health.ts";
 import { type LocalUsers, strangerOf } from "../../http/local-users.ts";
@@ -52,6 +53,7 @@ export class ClientPorts {
   readonly times = new RequestTimes();
   private readonly node: NodeSettings;
   private readonly events: EventLog;
+  private sealKeyId: string | null = null;
   private readonly descriptors: ClientDescriptors;
   private readonly publicCertificates: PublicCertificates;
   private localUsers: LocalUsers = [];
@@ -77,6 +79,7 @@ export class ClientPorts {
       this.events.warn("listen.localUsers names a user that this machine does not have", { user }),
     );
     logRefusedCertificates(this.events.access.log);
+    this.sealKeyId = readSealRecord(this.node.dir)?.keyId ?? null;
     const stopRenewals = tls?.auto ? await this.startRenewals(tls.auto) : null;
     const issued = tls?.auto ? [tls.cert, tls.ca] : [];
     const files = tls && [tls.cert, tls.key, tls.ca, tls.clientCert, tls.clientKey, tls.clientCa];
@@ -187,6 +190,7 @@ export class ClientPorts {
       readToken: readToken !== null,
       logToken: logToken !== null,
       oldTokens: tokenRotations(this.node).map(({ setting }) => setting),
+      sealKeyId: this.sealKeyId,
       clientCaPorts: tls?.clientCaPorts ?? [],
       authority: this.issuer && authorityStateOf(this.issuer.adopted),
       listen: {

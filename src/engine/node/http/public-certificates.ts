@@ -6,15 +6,9 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeSettings } from "../../config/config.ts";
+import { PUBLIC_CERT_FILES } from "../../config/security-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Certificate, type CertificatesByName, readPair } from "./certificate.ts";
-
-/** The names of a chain and its key, as certbot, Kubernetes and MinIO write them. */
-const FILE_NAMES = [
-  ["fullchain.pem", "privkey.pem"],
-  ["tls.crt", "tls.key"],
-  ["public.crt", "private.key"],
-] as const;
 
 type Loaded = { readonly pem: CertificatesByName["others"][number]; readonly expires: Date };
 type FolderStatus = { folder: string; expires: string | null; fault: string | null };
@@ -24,7 +18,7 @@ async function readFolder(folder: string): Promise<Loaded> {
     throw new EngineError("BAD_CONFIG", `listen.publicCerts ${folder} ${why}`);
   };
   const [cert, key] =
-    FILE_NAMES.find(([name]) => existsSync(join(folder, name))) ??
+    PUBLIC_CERT_FILES.find(([name]) => existsSync(join(folder, name))) ??
     refuse(`has no fullchain.pem, tls.crt or public.crt, or the node's user cannot enter it`);
   const { pem, chain } = await readPair(
     ["the public certificate", join(folder, cert)],
@@ -54,7 +48,7 @@ export class PublicCertificates {
   /** The files whose change or arrival calls for `load`. */
   paths(): string[] {
     return this.node.publicCerts.flatMap((folder) =>
-      FILE_NAMES.flat().map((name) => join(folder, name)),
+      PUBLIC_CERT_FILES.flat().map((name) => join(folder, name)),
     );
   }
 

@@ -3,7 +3,8 @@
  * volume mirrors to the members that stay. The nodes do the copying; this starts it and watches.
  */
 
-import type { JobReport, VolumeAnswer } from "../../admin/answers.ts";
+import type { VolumeAnswer } from "../../admin/answers.ts";
+import type { JobReport } from "../../admin/job-answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import { escapeLine, pluralized, sizeText } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";

@@ -66,6 +66,7 @@ export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> 
     publicCerts: undefined,
     listen: { s3: SIMULATED },
     oldTokens: [],
+    sealKeyId: null,
     clientCaPorts: [],
     authority: null,
   },
