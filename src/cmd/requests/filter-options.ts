@@ -1,11 +1,12 @@
 /**
  * The words with which `cairn requests` and `cairn s3 trace` choose lines, and the row that shows one.
  */
+import { usualAddress } from "../../engine/base/address-range.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { OUTCOMES, type RequestFilter } from "../../engine/requests/filter.ts";
 import { LINE_KINDS, type RequestLine, SERVICES } from "../../engine/requests/line.ts";
-import { callerText, remarkText, targetText } from "../../engine/requests/words.ts";
+import { callerText, dataBytesOf, remarkText, targetText } from "../../engine/requests/words.ts";
 import type { Context } from "../cli/spec.ts";
 import { splitObjectPath } from "../s3/address.ts";
 
@@ -64,7 +65,8 @@ export function filterOf({
   args,
   options,
 }: Context<typeof filterOptions, typeof pathArgs>): RequestFilter {
-  const { id, credential, client, outcome, status, kind, operation, slow, service } = options;
+  const client = options.client && usualAddress(options.client);
+  const { id, credential, outcome, status, kind, operation, slow, service } = options;
   const { bucket, key = "" } =
     args.path === undefined ? { bucket: undefined } : splitObjectPath(args.path);
   if (key !== "" && options.object !== undefined)
@@ -91,7 +93,7 @@ export const ROW_HEADER: readonly string[] = [
 ];
 
 export function rowOf(line: RequestLine): string[] {
-  const bytes = Math.max(line.bytesIn ?? 0, line.status < 400 ? (line.bytesOut ?? 0) : 0);
+  const bytes = dataBytesOf(line);
   return [
     timeText(line.timeMs),
     line.id,

@@ -341,6 +341,9 @@ export const machineSchema = {
     dropsLargePackets: flag,
   }),
   exposedFiles: list({ path: text, mode: text }),
+  proxies: optional(texts),
+  /** The webhooks that do not take the lines about requests. */
+  failingWebhooks: optional(list({ name: text, reason: text })),
   sealGaps: optional(orNull({ files: texts, keyOnSameDisk: orNull(text) })),
   /** The client ports that are not on loopback. */
   openPorts: list({ name: text, address: text }),

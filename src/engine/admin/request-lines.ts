@@ -2,6 +2,7 @@
  * Adds a line to the record of requests for each write of the admin port.
  */
 import { EngineError } from "../base/errors.ts";
+import { isObject } from "../base/shape.ts";
 import { type HttpAnswer, type HttpRequest, splitTarget } from "../http/types.ts";
 import { KV_PATH } from "../kv/api/routes.ts";
 import type { KvCaller } from "../kv/tokens.ts";
@@ -26,6 +27,7 @@ const KINDS: Readonly<Partial<Record<AdminRouteName, LineKind | null>>> = {
   "POST /backup/hold": null,
   "POST /backup/chunks": null,
   "POST /drain/wait": null,
+  "POST /log/receipt-keys": null,
   "POST /s3/check-issuer": null,
 };
 /** The texts of a body that a line may show. Any other could be a secret. */
@@ -90,8 +92,13 @@ export async function withLine(
   }
 }
 
-const subjectIn = ({ name, id, accessKey }: Record<string, unknown>): string | undefined =>
-  [accessKey, name, id].find((each) => typeof each === "string");
+/** The key, token, volume or member that a body names, or the first of the users, groups and policies. */
+function subjectIn({ name, id, accessKey, changes }: Record<string, unknown>): string | undefined {
+  const declared = isObject(changes)
+    ? Object.values(changes).filter(isObject).flatMap(Object.keys)
+    : [];
+  return [accessKey, name, id, ...declared].find((each) => typeof each === "string");
+}
 
 /** The key of a path, which stays percent-encoded if it is not text. */
 function keyIn(path: string): string {

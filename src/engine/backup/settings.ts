@@ -75,7 +75,7 @@ export function differingSettings(saved: string, others: readonly string[]): str
   return [...new Set(names)].sort();
 }
 
-/** Gives a backup the tokens and the TLS settings of a later one, since its own may have been replaced. */
+/** Gives a backup the tokens, the proxies and the TLS settings of a later one, since its own may have been replaced. */
 export function withLaterProtection(own: Manifest, later: Manifest): Manifest {
   const [before, after] = [own, later].map(({ config }) => fieldsOf(Bun.TOML.parse(config)));
   const [listen, tls] = [fieldsOf(after?.["listen"]), fieldsOf(after?.["tls"])];
@@ -86,7 +86,7 @@ export function withLaterProtection(own: Manifest, later: Manifest): Manifest {
   const hasTls = tls["auto"] === true || "cert" in tls;
   const tlsKeys = hasTls ? Object.keys({ ...fieldsOf(before?.["tls"]), ...tls }) : [];
   const config = withValues(own.config, {
-    listen: Object.fromEntries(tokens.map((name) => [name, listen[name]])),
+    listen: Object.fromEntries([...tokens, "proxies"].map((name) => [name, listen[name]])),
     tls: Object.fromEntries(tlsKeys.map((name) => [name, tls[name]])),
   });
   const { clientCa } = hasTls ? later : own;
@@ -162,7 +162,7 @@ export function settingsToRestore(
       typeof value === "number" ||
       typeof value === "string" ||
       typeof value === "boolean" ||
-      (section === "tls" && Array.isArray(value));
+      ((section === "tls" || name === "listen.proxies") && Array.isArray(value));
     if (section === undefined || key === undefined || !isPlain || LEFT_OUT.test(name))
       leftOut.push(name);
     else sections[section] = { ...sections[section], [key]: value };

@@ -45,3 +45,8 @@ export function addressRange(text: string): AddressRange | null {
 
 /** A socket that listens on `::` shows an IPv4 client as `::ffff:1.2.3.4`. This returns `1.2.3.4`. */
 export const bareAddress = (address: string): string => address.replace(/^::ffff:(?=\d+\.)/i, "");
+
+/** An address as a socket shows it, since IPv6 has many ways to write one. Other text stays as it is. */
+export const usualAddress = (text: string): string =>
+  (bitsOf(text)?.length === 128 && URL.parse(`http://[${text}]`)?.hostname.slice(1, -1)) ||
+  bareAddress(text);

@@ -43,6 +43,7 @@ export function runDoctorChecks(survey: Survey): Readonly<Record<string, readonl
       ...heldGarbage(survey),
       ...machines.leftoverAccess(survey),
       ...machines.failingProviders(survey),
+      ...machines.checkRequests(survey),
     ],
     ports: [...machines.checkOpenPorts(survey), ...checkClientPorts(survey), ...shared("ports")],
   };

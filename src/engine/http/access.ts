@@ -27,6 +27,13 @@ export type AccessFields = Readonly<Record<string, string | number | boolean | n
 /** Writes a line about access to the node's log, which bounds their rate. No field may hold a secret. */
 export type LogAccess = (message: AccessMessage, fields: AccessFields) => void;
 
+/**
+ * Masks the signature and the token of a presigned URL. A client that encodes the URL's `?` makes them part
+ * of an object's name, from which anybody could rebuild the URL. The text may be JSON.
+ */
+export const withoutSignatures = (text: string): string =>
+  text.replace(/((?:Signature|Security-Token)(?:=|%(?:25)*3D))[^&"\\]+/gi, "$1[secret]");
+
 /** Who may call a route besides the administrator. A `submitter` route also admits readers. */
 export type Audience = "anyone" | "submitter" | "reader" | "application";
 type Caller = "admin" | "reader" | "submitter" | "anonymous";

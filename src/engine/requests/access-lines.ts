@@ -34,10 +34,21 @@ export function lineOfAccess(message: AccessMessage, fields: AccessFields): NewL
     if ("bucket" in change) return null;
     const service = "token" in change ? "kv" : "authority" in change ? "cluster" : "s3";
     const [credential, detail] = [textOf(by), detailOf(Object.entries(change))];
-    return { kind: "admin", service, credential, operation: "ChangeRights", status: 200, detail };
+    const object = textOf(Object.values(change)[0]);
+    return {
+      kind: "admin",
+      service,
+      credential,
+      operation: "ChangeRights",
+      object,
+      status: 200,
+      detail,
+    };
   }
   // The gateway, whose lines have the ID of a request, adds its own.
   if (message !== "access refused" || "request" in fields) return null;
+  // A member's own handshake fails on the peer port too, such as after a pause.
+  if (fields["port"] === "peer") return null;
   const operation = textOf(fields["operation"]) ?? "Connect";
   const [port, volume] = [textOf(fields["port"]), textOf(fields["volume"])];
   return {

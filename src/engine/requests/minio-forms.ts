@@ -7,6 +7,10 @@ import type { RequestLine } from "./line.ts";
 /** MinIO's trace type for a request of S3. */
 export const MINIO_S3_TRACE = 4;
 
+/** Whether a line is about a call of S3 or a lifecycle rule, and not about the admin port. */
+export const isOfS3Api = ({ service, port, bucket }: RequestLine): boolean =>
+  service === "s3" && (port === undefined ? bucket !== undefined : port !== "admin");
+
 const nanosecondsOf = ({ durationMs = 0 }: RequestLine): number => Math.round(durationMs * 1e6);
 const beginningOf = ({ timeMs, durationMs = 0 }: RequestLine): string =>
   new Date(Math.max(0, timeMs - durationMs)).toISOString();

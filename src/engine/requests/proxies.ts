@@ -3,7 +3,7 @@
  * A header from any other sender is not believed.
  */
 import { createHmac } from "node:crypto";
-import { type AddressRange, addressRange, bareAddress } from "../base/address-range.ts";
+import { type AddressRange, addressRange, usualAddress } from "../base/address-range.ts";
 import { isValidToken } from "../http/access.ts";
 
 /** The address of a client whose proxy has named something else than an address. It is in no range. */
@@ -42,7 +42,7 @@ export function relayedClient(
 /** An entry of `X-Forwarded-For` as a bare address. Some proxies add the port. */
 function addressIn(entry: string): string {
   const [, v6, v4] = /^\[([^\]]*)\](?::\d+)?$|^([\d.]+):\d+$/.exec(entry) ?? [];
-  const address = bareAddress(v6 ?? v4 ?? entry);
+  const address = usualAddress(v6 ?? v4 ?? entry);
   return address.includes("/") || addressRange(address) === null ? UNKNOWN_CLIENT : address;
 }
 

@@ -5,6 +5,7 @@
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { parseShaped } from "../base/shape.ts";
+import { withoutSignatures } from "../http/access.ts";
 import { gauge, type Metric, metric } from "../http/metrics.ts";
 import { type Answer, refused, type WireRequest } from "../wire/messages.ts";
 import type { RecordClock, RecordFiles, RecordLinks } from "./deps.ts";
@@ -26,6 +27,9 @@ const LINE_LENGTH_MAX = 2_048;
 const TEXT_LENGTH_MAX = 1_024;
 /** The searches that a node runs at once. Each holds a segment of every kind in memory. */
 const SEARCHES_MAX = 4;
+
+const cut = (_: string, value: unknown): unknown =>
+  typeof value === "string" ? value.slice(0, TEXT_LENGTH_MAX) : value;
 
 export type RequestServiceOptions = {
   readonly self: NodeId;
@@ -88,14 +92,12 @@ export class RequestService implements RequestSink {
     const isKept = record.keeps(fields.kind);
     if (!isKept && !taps.isAnyOpen && webhooks.length === 0) return;
     const id = fields.id ?? this.newId();
-    let line: RequestLine = { timeMs: this.clock.timeMs(), node: this.self, id, ...fields };
-    let json = JSON.stringify(line);
-    if (json.length > LINE_LENGTH_MAX) {
-      json = JSON.stringify(line, (_, value) =>
-        typeof value === "string" ? value.slice(0, TEXT_LENGTH_MAX) : value,
-      );
-      line = JSON.parse(json);
-    }
+    const given: RequestLine = { timeMs: this.clock.timeMs(), node: this.self, id, ...fields };
+    const whole = JSON.stringify(given);
+    const json = withoutSignatures(
+      whole.length > LINE_LENGTH_MAX ? JSON.stringify(given, cut) : whole,
+    );
+    const line: RequestLine = json === whole ? given : JSON.parse(json);
     if (isKept) record.add(line.kind, json);
     if (taps.isAnyOpen) taps.offer(line, json);
     for (const webhook of webhooks) webhook.offer(line, json);
@@ -148,6 +150,13 @@ export class RequestService implements RequestSink {
     } finally {
       this.searchCount--;
     }
+  }
+
+  /** The webhooks that do not take their lines now. */
+  failingWebhooks(): { name: string; reason: string }[] {
+    return this.webhooks.flatMap(({ options: { name }, failure }) =>
+      failure === null ? [] : { name, reason: failure },
+    );
   }
 
   metrics(): Metric[] {

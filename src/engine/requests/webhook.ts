@@ -5,7 +5,7 @@
 import { type RecordClock, within } from "./deps.ts";
 import { LINE_KINDS, type LineKind, type RequestLine } from "./line.ts";
 import { LineQueue } from "./line-queue.ts";
-import { minioAuditEntry } from "./minio-forms.ts";
+import { isOfS3Api, minioAuditEntry } from "./minio-forms.ts";
 
 const WAITING_LENGTH_MAX = 4 * 1_024 * 1_024;
 const BODY_LENGTH_MAX = 512 * 1_024;
@@ -53,7 +53,7 @@ export class LineWebhook {
   offer(line: RequestLine, json: string): void {
     const { format, takesReads } = this.options;
     if (this.isClosed || (line.kind === "read" && !takesReads)) return;
-    if (format === "minio" && line.service !== "s3") return;
+    if (format === "minio" && !isOfS3Api(line)) return;
     const text = format === "minio" ? JSON.stringify(minioAuditEntry(line)) : json;
     this.queues.get(line.kind)?.push(text);
     this.sending ??= this.send();

@@ -9,7 +9,7 @@ import type { TraceNews } from "./trace.ts";
 
 const GAPS_NAMED_MAX = 3;
 /** Records that begin within this time count as equally old. */
-const SAME_START_MS = 600_000;
+const SAME_START_MS = 30_000;
 const KIND_NAMES: Readonly<Record<LineKind, string>> = {
   admin: "administrators' changes",
   delete: "deletions",
@@ -28,6 +28,10 @@ export function callerText({ credential, owner, port }: RequestLine): string {
 
 export const targetText = ({ bucket, object }: RequestLine): string =>
   [bucket, object].filter((each) => each !== undefined).join("/");
+
+/** The bytes that a request has brought, or that a read has fetched. */
+export const dataBytesOf = ({ method, status, bytesIn = 0, bytesOut = 0 }: RequestLine): number =>
+  method === "GET" && status < 400 ? bytesOut : bytesIn;
 
 /** The error, the rule and the details of a line, if it has any. */
 export const remarkText = ({ code, reason, rule, version, detail }: RequestLine): string =>
@@ -50,21 +54,25 @@ export function reachText(nodes: RequestPage["nodes"], time: TimeText): string {
     (coverage?.kept ?? []).map((each) => ({ id, ...each })),
   );
   if (kept.length === 0) return "No record was searched.";
-  const latest = [...Map.groupBy(kept, ({ kind }) => kind).values()].map((each) =>
-    each.reduce((a, b) => (b.sinceMs > a.sinceMs ? b : a)),
+  const reaches = Array.from(
+    Map.groupBy(kept, ({ kind }) => kind),
+    ([kind, all]) => {
+      const { id, sinceMs } = all.reduce((a, b) => (b.sinceMs > a.sinceMs ? b : a));
+      const oldestMs = Math.min(...all.map((each) => each.sinceMs));
+      const others =
+        sinceMs - oldestMs > SAME_START_MS
+          ? ` on ${id}, and on others back to ${time(oldestMs)}`
+          : "";
+      return { kind, since: time(sinceMs) + others };
+    },
   );
-  const spans = [...Map.groupBy(latest, ({ sinceMs }) => time(sinceMs))].map(
+  const spans = Array.from(
+    Map.groupBy(reaches, ({ since }) => since),
     ([since, all]) => `${all.map(({ kind }) => KIND_NAMES[kind]).join(", ")} since ${since}`,
   );
   const names = [...new Set(kept.map(({ id }) => id))].join(", ");
-  const lacksReads = latest.every(({ kind }) => kind !== "read");
-  const oldestMs = Math.min(...kept.map(({ sinceMs }) => sinceMs));
-  const hasOlder = latest.every(({ sinceMs }) => sinceMs - oldestMs > SAME_START_MS);
-  return [
-    `The record of ${names} has ${spans.join("; ")}.`,
-    ...(hasOlder ? [`On some nodes it goes back to ${time(oldestMs)}.`] : []),
-    ...(lacksReads ? ["It has no reads."] : []),
-  ].join(" ");
+  const lacksReads = reaches.every(({ kind }) => kind !== "read");
+  return `The record of ${names} has ${spans.join("; ")}.${lacksReads ? " It has no reads." : ""}`;
 }
 
 /** One sentence for each node that was not searched, and for the lines that the others lack. */
@@ -77,7 +85,8 @@ export function missingTexts(nodes: RequestPage["nodes"], time: TimeText): strin
     ...ownTexts(nodes, time),
     ...Array.from(
       removals,
-      ([id, timeMs]) => `${id} was removed at ${time(timeMs)}, and has taken its lines with it.`,
+      ([id, timeMs]) =>
+        `${id} was removed before ${time(timeMs)}, and has taken its lines with it.`,
     ),
   ];
 }

@@ -40,6 +40,11 @@ export const requestMutants: readonly Mutant[] = [
     '=== "unknown" ? «kind» : "refusal"',
     '"refusal"',
   ]),
+  bug("refused-bulk-is-deletion", "lines", "a bulk delete of which", [
+    '«operation !== "DeleteObjects"» ||',
+    "true",
+  ]),
+  bug("proxies-not-restored", "lines", "a restore keeps", ['«name === "listen.proxies"»', "false"]),
   bug("crash-leaves-no-gap", "record", "a restart keeps", [
     "if («state?.isOpen ?? found.length > 0»)",
     "false",

@@ -222,7 +222,7 @@ describe.skipIf(!TOOLS.every((name) => Bun.which(name)))(`(needs ${TOOLS.join(",
       ),
     ]);
     expect(stderr).toMatch(
-      /^The record of a, b, c has administrators' changes, .* since \S+ It has no reads\.\n$/,
+      /^The record of a, b, c has administrators' changes, .* since .* It has no reads\.\n$/,
     );
     for (const { id } of [refused, unproxied])
       expect(await linesOf("--id", id)).toMatchObject([

@@ -1,7 +1,10 @@
 /** What the gateway and the admin port tell the record, and who may read it. */
 import { expect, test } from "bun:test";
 import { timeIn } from "../../../src/cmd/requests/search.ts";
+import { settingsToRestore, withLaterProtection } from "../../../src/engine/backup/settings.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
+import { checkRequests } from "../../../src/engine/health/machines.ts";
+import { EventLog } from "../../../src/engine/node/events/event-log.ts";
 import { lineOfAccess } from "../../../src/engine/requests/access-lines.ts";
 import { BucketRequests } from "../../../src/engine/s3/api/buckets/metrics.ts";
 import { send } from "../../admin/in-process.ts";
@@ -53,6 +56,75 @@ test("a bulk delete names each object, with its caller, and the rule for one tha
       rule: expect.stringMatching(/^the policy ada .* denies DeleteObject on docs\/kept$/),
     },
   ]);
+});
+
+test("a bulk delete of which all is refused adds nothing to the deletions", async () => {
+  const { bench, lines } = recording();
+  const ada = await bench.user("ada", statement("Allow", "s3:DeleteObject", "docs/own/*"));
+  expect((await bulkDelete(bench, ada, "x", "y")).status).toBe(200);
+  expect(await lines()).toMatchObject(Array(2).fill({ kind: "refusal", status: 403 }));
+});
+
+test("a presigned URL whose question mark was encoded cannot be rebuilt from the record or the log", async () => {
+  const { bench, lines } = recording();
+  const query = "X-Amz-Security-Token=the-token&X-Amz-Signature=5ec4e7&x=1";
+  for (const tail of [query, encodeURIComponent(encodeURIComponent(query))])
+    await bench.request(null, `GET /docs/k%3F${tail}`);
+  const written: string[] = [];
+  const events = new EventLog({ write: (line) => written.push(line) });
+  for (const { message, ...fields } of bench.lines) events.access.log(message, fields);
+  expect((await lines()).map(({ object }) => object)).toContain(
+    "k?X-Amz-Security-Token=[secret]&X-Amz-Signature=[secret]&x=1",
+  );
+  expect(written.length).toBe(2);
+  expect(JSON.stringify([await lines(), written])).not.toMatch(/the-token|5ec4e7/);
+});
+
+test("a line names a copy, a missing bucket and the user whom mc changes", async () => {
+  const { bench, members, lines } = recording();
+  const requests = [
+    [null, "PUT /docs/copy", { "x-amz-copy-source": "docs/k?versionId=null" }],
+    [null, "GET /absent/k"],
+    [bench.root, "DELETE /minio/admin/v3/remove-user?accessKey=ada"],
+  ];
+  for (const [keys, line, headers] of requests) {
+    members.timeMs++;
+    await bench.request(keys, line, headers);
+  }
+  expect((await lines()).reverse()).toMatchObject([
+    { operation: "CopyObject", detail: "from=docs/k" },
+    { bucket: "absent", rule: expect.stringContaining("the bucket does not exist") },
+    { operation: "Admin remove-user", object: "ada" },
+  ]);
+});
+
+test("doctor names a webhook that fails, and a node without the others' proxies", () => {
+  const nodes = [
+    {
+      id: "a",
+      facts: {
+        proxies: ["10.0.0.5"],
+        failingWebhooks: [{ name: "requests", reason: "it is down" }],
+      },
+    },
+    { id: "b", facts: { proxies: [], failingWebhooks: [] } },
+    { id: "c", facts: null },
+  ];
+  expect(checkRequests({ nodes })).toMatchObject([
+    { node: "a", problem: expect.stringContaining("it is down") },
+    { node: "b", fix: "give it --proxies 10.0.0.5, and restart it" },
+  ]);
+  expect(checkRequests({ nodes: nodes.slice(1) })).toEqual([]);
+});
+
+test("a restore keeps the proxies, also those of a later backup, and leaves the webhook out", () => {
+  const config =
+    '[listen]\nproxies = ["10.0.0.5"]\n[requests]\nreads = true\nwebhook = "https://logs.test/"\n';
+  const { settings, notes } = settingsToRestore({ config }, 3);
+  expect(settings).toEqual({ listen: { proxies: ["10.0.0.5"] }, requests: { reads: true } });
+  expect(notes).toEqual(["these settings are not restored: requests.webhook"]);
+  const earlier = withLaterProtection({ config: "[listen]\n" }, { config });
+  expect(settingsToRestore(earlier, 3).settings).toEqual({ listen: { proxies: ["10.0.0.5"] } });
 });
 
 test("a change whose outcome is unknown stays among the changes, with each of its objects", async () => {
@@ -267,6 +339,7 @@ test("the other ports' refusals and the changes of rights come from the log's li
     credential: "app",
   });
   expect(lineOfAccess("access refused", { ...refusal, request: "a-1" })).toBeNull();
+  expect(lineOfAccess("access refused", { port: "peer", reason: "wrong key" })).toBeNull();
   expect(
     lineOfAccess("rights changed", {
       key: "ada",

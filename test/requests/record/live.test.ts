@@ -31,7 +31,7 @@ test("a trace has the matching lines of every member, reads too, and says what i
 
   members.down.add("b");
   expect((await read(rounds, ({ words }) => words.length > 0)).words).toEqual([
-    "b is not followed: no link",
+    "b is not followed: it is down, or cannot be reached",
   ]);
   members.down.clear();
   members.start("b");
@@ -124,7 +124,8 @@ test("MinIO's audit webhook gets one entry in each post, for reads too, and only
     durationMs: 1.5,
   });
   members.add("a", { service: "kv", object: "/registry/x" });
-  members.add("a", { object: "second" });
+  members.add("a", { port: "admin", operation: "POST /s3/job" });
+  members.add("a", { port: "s3", object: "second" });
   await members.of("a").close();
   expect(hook.bodies.map((body) => JSON.parse(body))).toMatchObject([
     { api: { name: "PutObject", object: "second" } },

@@ -226,7 +226,7 @@ test("a member that is down, a damaged segment and a record that is off are name
   expect(lines.length).toBeWithin(1, 300);
   expect(missingTexts(nodes, String)).toEqual([
     expect.stringMatching(/^a cannot read some lines between/),
-    "b was not searched: no link.",
+    "b was not searched: it is down, or cannot be reached.",
   ]);
   const off = new Members(["a"], { bytesMax: 0, reads: true });
   off.add("a", {});
@@ -246,10 +246,10 @@ test("a removed member is named once, and a new one does not hide how far the ot
   members.start("d");
   const { nodes } = await members.search();
   expect(missingTexts(nodes, String)).toEqual([
-    `c was removed at ${members.timeMs}, and has taken its lines with it.`,
+    `c was removed before ${members.timeMs}, and has taken its lines with it.`,
   ]);
   expect(reachText(nodes, String)).toContain(
-    `since ${members.timeMs}. On some nodes it goes back to ${beganMs}.`,
+    `since ${members.timeMs} on d, and on others back to ${beganMs}.`,
   );
   expect(gapsOf(await members.search({ sinceMs: members.timeMs + 1 }))).toEqual([]);
 });

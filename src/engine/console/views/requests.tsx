@@ -9,6 +9,7 @@ import { LINE_KINDS, type RequestLine } from "../../requests/line.ts";
 import type { RequestPage } from "../../requests/search.ts";
 import {
   callerText,
+  dataBytesOf,
   joinedNodes,
   missingTexts,
   reachText,
@@ -52,8 +53,8 @@ function Lines({ filter }: { filter: RequestFilter }): JSX.Element {
     return { items, next };
   });
   const row = (line: RequestLine): JSX.Element => {
-    const { bucket, object: key, bytesIn = 0, bytesOut = 0, durationMs } = line;
-    const bytes = Math.max(bytesIn, line.status < 400 ? bytesOut : 0);
+    const { bucket, object: key, durationMs } = line;
+    const bytes = dataBytesOf(line);
     const place = bucket && key ? { bucket, key } : undefined;
     return (
       <tr>

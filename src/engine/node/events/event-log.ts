@@ -4,6 +4,7 @@
  * the fields, and the first field names the subject (a peer, a volume).
  */
 
+import { withoutSignatures } from "../../http/access.ts";
 import type { EventFields } from "../../operations/deps.ts";
 import { endRest } from "../../os/beat.ts";
 import { AccessLog } from "./access-log.ts";
@@ -129,7 +130,7 @@ export class EventLog {
   }
 
   private clean(text: string): string {
-    let masked = text;
+    let masked = withoutSignatures(text);
     for (const secret of this.options.secrets ?? [])
       if (secret !== null && secret.length >= SECRET_CHARS_MIN)
         masked = masked.replaceAll(secret, "[secret]");

@@ -64,6 +64,12 @@ export function joinRoute(parts: DaemonState): (request: HttpRequest) => Promise
             node: name,
             disk: birth,
           });
+        if (admission === "invited" || admission === "renewed")
+          parts.requests.add({
+            ...{ kind: "admin", service: "cluster", port: "admin", client: request.address },
+            ...{ credential: "join", operation: "POST /join", object: name, status: 200 },
+            detail: `peer=${peer}`,
+          });
         return welcomeOf(parts, entry);
       },
     });

@@ -1,6 +1,6 @@
 /**
  * Describes an answered request as lines of the record of requests (docs/reference/requests.md). They take
- * nothing from the query, and from the headers only the sizes, the user agent, a site's host and a copy's
+ * from the query only what an administrator names, and from the headers only the sizes, the user agent, a site's host and a copy's
  * source.
  */
 import {
@@ -23,6 +23,11 @@ const DELETES: readonly string[] = ["DeleteObject", "DeleteObjects", "AbortMulti
 const WRITES: readonly string[] = ["PostObject", "AssumeRole"];
 /** These answers to a read are ordinary: a missing object, a failed condition, a range past the end. */
 const MISSES: readonly number[] = [404, 412, 416];
+const COPIES: Readonly<Record<string, string>> = {
+  PutObject: "CopyObject",
+  UploadPart: "UploadPartCopy",
+};
+const SUBJECTS = ["accessKey", "user", "userOrGroup", "group", "name"];
 const AGENT_LENGTH_MAX = 128;
 const MARKER = "the version is a delete marker";
 
@@ -46,9 +51,11 @@ function kindAfter(kind: LineKind, status: number, error: S3Error | null): LineK
   return error?.extras.headers?.["x-cairn-outcome"] === "unknown" ? kind : "refusal";
 }
 
-function ruleIn(error: S3Error): string | undefined {
+function ruleIn(error: S3Error, call: S3Call | null): string | undefined {
   if (!(error instanceof DeniedByRule) || error.refused === null) return undefined;
   const { action, resource, decision } = error.refused;
+  if (action === "GetBucketLocation" && call?.found === null)
+    return "the bucket does not exist, and the caller may not learn that";
   const asked = `${action} on ${resource || "the account"}`;
   if (decision.isOfMissingObject)
     return `the object is missing, and the caller may not list ${resource}`;
@@ -60,13 +67,25 @@ const failureOf = (call: S3Call | null, error: S3Error): Partial<NewLine> => ({
   status: error.status,
   code: error.code,
   reason: call === null ? error.message : reasonOf(call, error),
-  rule: ruleIn(error),
+  rule: ruleIn(error, call),
 });
 
 function ownerOf({ caller: { key }, applicant }: S3Call): string | undefined {
   if (key !== null) return key.identity?.holder ?? key.name ?? undefined;
   return applicant?.subject && `${applicant.issuer}/${applicant.subject}`;
 }
+
+/** The name that S3 has for a request. One that was turned away before it was routed has its method. */
+function operationOf({ request, operation, call, signInCall }: Visit, isCopy: boolean): string {
+  if (operation === "None") return request.method;
+  if (operation === "Admin") return `Admin ${call?.key.replace(/^admin\/v\d\//, "")}`;
+  if (signInCall?.applicant) return "AssumeRoleWithWebIdentity";
+  return (isCopy && COPIES[operation]) || operation;
+}
+
+/** The user, group or policy that a request of MinIO's admin API names. */
+const subjectOf = (call: S3Call | null): string | undefined =>
+  SUBJECTS.map((name) => call?.query.get(name)).find(Boolean);
 
 function sourceOf({ headers }: Visit["request"]): string | undefined {
   const header = headers.get("x-amz-copy-source");
@@ -102,11 +121,13 @@ export function addRequestLines(sink: RequestSink, visit: Visit, answered: Answe
     credential: call?.caller.key?.accessKey ?? call?.namedKey?.shown,
     owner: call === null ? undefined : ownerOf(call),
     method,
-    operation: isAdmin ? `Admin ${call?.key.replace(/^admin\/v\d\//, "")}` : operation,
+    operation: operationOf(visit, source !== undefined),
     bucket: isAdmin
       ? call?.query.get("bucket")
       : call?.bucketName || visit.target?.bucket || undefined,
-    object: isAdmin ? undefined : call?.objectKey || call?.key || visit.target?.key || undefined,
+    object: isAdmin
+      ? subjectOf(call)
+      : call?.objectKey || call?.key || visit.target?.key || undefined,
     version: response.headers["x-amz-version-id"] ?? call?.responseHeaders["x-amz-version-id"],
     status: response.status,
     detail: request.port === "website" ? `host=${hostNameOf(request)}` : source && `from=${source}`,
@@ -121,9 +142,11 @@ export function addRequestLines(sink: RequestSink, visit: Visit, answered: Answe
   };
   const items = call?.deletions ?? [];
   const own = items.length === 1 && items[0]?.key === line.object ? items[0] : undefined;
-  sink.add(own?.isMarker ? { ...line, detail: MARKER } : line);
+  // A bulk delete gets 200 even if all of it was refused, so only its objects have lines.
+  if (operation !== "DeleteObjects" || items.length === 0)
+    sink.add(own?.isMarker ? { ...line, detail: MARKER } : line);
   if (own !== undefined) return;
-  const { code, reason, rule, bytesIn, bytesOut, agent, ...shared } = line;
+  const { code, reason, rule, bytesIn, bytesOut, ...shared } = line;
   for (const item of items)
     sink.add({
       ...shared,

@@ -24,6 +24,8 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
     dropsLargePackets: false,
   })),
   exposedFiles: [],
+  proxies: [],
+  failingWebhooks: [],
   sealGaps: null,
   openPorts: [],
   waiting: undefined,

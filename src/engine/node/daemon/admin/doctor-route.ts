@@ -35,6 +35,7 @@ export function doctorRoute(
   outlook: () => Promise<RestartChecks> = async () => NOT_KNOWN,
   logKind: () => SentJson<typeof machineSchema>["logKind"] = () => undefined,
   longWaits: () => Promise<LongWaits> = async () => ({ waiting: [], backlog: [] }),
+  failingWebhooks: () => SentJson<typeof machineSchema>["failingWebhooks"] = () => [],
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<ProbedPeer[]> | null = null;
@@ -67,6 +68,8 @@ export function doctorRoute(
         isLow: isNearlyFull(space),
       },
       exposedFiles: exposedFiles(node.dir, node),
+      proxies: node.proxies,
+      failingWebhooks: failingWebhooks(),
       sealGaps: sealGapsOf(node),
       openPorts: [...CLIENT_PORTS, "console" as const].flatMap((name) => {
         const at = name === "console" ? s3.consoleAt : node.listen[name];

@@ -235,6 +235,7 @@ export function adminView(parts: DaemonState): AdminView {
         }),
         () => (parts.isClosing ? undefined : parts.services?.logKinds.status()),
         () => longWaits(parts),
+        () => parts.requests.failingWebhooks(),
       ),
       "GET /waiting": () => listWaiting(parts),
       "GET /overview": ({ request }) => overview(request),

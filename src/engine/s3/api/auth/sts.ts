@@ -99,6 +99,7 @@ export function* answerSts(call: S3Call, target: RequestTarget, signIn: SignIn):
 }
 
 function* assumeWithToken(call: S3Call, form: Form, signIn: SignIn): Task<string[]> {
+  call.applicant = {};
   const { issuer, claims, ...issued } = yield* taskOf(signIn.assume(call, form, termsIn(form)));
   return [
     leaf("SubjectFromWebIdentityToken", claims.sub),

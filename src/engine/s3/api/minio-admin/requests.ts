@@ -5,7 +5,7 @@
 import { parseDuration } from "../../../base/units.ts";
 import { catching, type Task, taskOf } from "../../../host/task.ts";
 import { outcomeOf } from "../../../requests/filter.ts";
-import { MINIO_S3_TRACE, minioTraceEntry } from "../../../requests/minio-forms.ts";
+import { isOfS3Api, MINIO_S3_TRACE, minioTraceEntry } from "../../../requests/minio-forms.ts";
 import { searchRequestIn } from "../../../requests/search.ts";
 import type { RequestAccess } from "../../../requests/service.ts";
 import type { TraceNews } from "../../../requests/trace.ts";
@@ -63,7 +63,9 @@ function* trace(admin: AdminCall): Task {
       if (call.caller.key?.identity?.needsTime) yield* fetchAgreedTime(call);
       refreshCaller(call);
       admin.require("admin:ServerTrace");
-      const shown = lines.filter(({ status }) => !wantsErrors || outcomeOf(status) !== "ok");
+      const shown = lines.filter(
+        (line) => isOfS3Api(line) && (!wantsErrors || outcomeOf(line.status) !== "ok"),
+      );
       const entries = [
         ...news.flatMap((each) => noticeOf(each, call.nowMs)),
         ...shown.map(minioTraceEntry),
