@@ -24,7 +24,7 @@ test("an import knows a snapshot of etcd by its first page", () => {
   const ran = Bun.spawnSync([...COMPILED, "kv", "import", ...NOWHERE.split(" ")], { stdin });
   expect([ran.exitCode, ran.stderr.toString()]).toEqual([
     2,
-    expect.stringMatching(/stdin is a snapshot of etcd.*\nhint: .*--from-etcd URL/),
+    expect.stringMatching(/stdin is a snapshot of etcd.*\nhint: .*--from-snapshot FILE/),
   ]);
 });
 

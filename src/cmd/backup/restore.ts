@@ -1,6 +1,6 @@
 /**
- * `cairn backup restore`: a whole cluster into new directories, or one volume, bucket, folder or
- * object into a cluster that runs (docs/backup.md).
+ * `cairn backup restore`: a whole cluster into new directories, or one volume, bucket, folder,
+ * object or prefix of keys into a cluster that runs (docs/backup.md).
  */
 
 import type { OpenBackup } from "../../engine/backup/repository/repository.ts";
@@ -123,9 +123,14 @@ const options = [
     type: "string",
     value: "KIND:NAME",
     description:
-      "restore only volume:NAME, bucket:NAME or object:BUCKET/KEY, which may be a folder, into the running cluster",
+      "restore only kv:PREFIX, volume:NAME, bucket:NAME or object:BUCKET/KEY, which may be a folder, into the running cluster",
   },
-  { name: "as", type: "string", value: "NAME", description: "with --only: the name that it gets" },
+  {
+    name: "as",
+    type: "string",
+    value: "NAME",
+    description: "with --only: the name or the prefix that it gets",
+  },
   {
     name: "overwrite",
     type: "flag",
@@ -168,9 +173,9 @@ const isGiven = (value: unknown): boolean => value !== undefined && value !== fa
 export const backupRestore = command({
   name: "backup restore",
   finishesUnread: true,
-  summary: "Restore a whole cluster, or one volume, bucket, folder or object",
+  summary: "Restore a whole cluster, or one volume, bucket, folder, object or prefix of keys",
   details:
-    "With --dir, it creates a new cluster of any size, and needs no running one. With --only, it adds to the running cluster. Neither overwrites anything. An object that exists with other data is kept and named, unless you give --overwrite.",
+    "With --dir, it creates a new cluster of any size, and needs no running one. With --only, it adds to the running cluster. Neither overwrites a volume or a bucket. An object that exists with other data is kept and named, unless you give --overwrite.\n--only kv:PREFIX replaces all keys of that prefix, and `kv:` those of the whole store. It first shows what will change. Clients see the old keys or the new ones, and never a mix.",
   args,
   options,
   errors: [
@@ -180,6 +185,8 @@ export const backupRestore = command({
     "VOLUME_EXISTS",
     "VOLUME_NAME_RETIRED",
     "S3_CONFLICT",
+    "KV_CONDITION",
+    "INPUT_TOO_LARGE",
     "LOG_SIGNATURE",
     "LOG_HEAD_FORK",
     "LOG_ROOT_MISMATCH",
@@ -195,6 +202,7 @@ export const backupRestore = command({
     "cairn backup restore /mnt/backup 7 --only volume:data --as data-monday",
     "cairn backup restore /mnt/backup --only object:docs/report.pdf",
     "cairn backup restore /mnt/backup --only object:docs/2026/ --as docs/restored/",
+    "cairn backup restore /mnt/backup --only kv:/registry/",
   ],
   async run(ctx) {
     const { only } = ctx.options;
@@ -347,13 +355,14 @@ type Part = { readonly kind: string; readonly name: string };
 
 /** Reads the value of --only. Every way to write a path in a bucket names objects. */
 function partIn(only: string): Part {
+  if (only.startsWith("kv:")) return { kind: "kv", name: only.slice("kv:".length) };
   const [, path] = /^(?:(?:object|prefix|bucket):|s3:\/\/)?([^/:]+\/.*)$/s.exec(only) ?? [];
   if (path !== undefined) return { kind: "object", name: path };
   const [, kind, name] = /^(volume|bucket):(.+)$/s.exec(only) ?? [];
   if (kind !== undefined && name !== undefined) return { kind, name };
   throw new EngineError(
     "BAD_OPTION",
-    `--only ${JSON.stringify(only)}: expected volume:NAME, bucket:NAME or object:BUCKET/KEY`,
+    `--only ${JSON.stringify(only)}: expected kv:PREFIX, volume:NAME, bucket:NAME or object:BUCKET/KEY`,
   );
 }
 
@@ -399,6 +408,18 @@ async function restoreOne(ctx: Restoring, { kind, name }: Part): Promise<void> {
   };
   await using repository = await openToRestore(target, request.passphrase);
   const backup = await repository.openBackup(request.number);
+  if (kind === "kv") {
+    const { readBackupKeys } = await import("../../engine/backup/keys/backup-keys.ts");
+    const { restoreKeys } = await import("../kv/restore-keys.ts");
+    return await restoreKeys(ctx, into.cluster, {
+      prefix: name,
+      // The new prefix may be written like the old one.
+      as: ctx.options.as?.replace(/^kv:/, ""),
+      source: `backup ${backup.number}, of ${backup.manifest.time.slice(0, 19)}Z`,
+      facts: { backup: backup.number },
+      read: (prefix, advance) => readBackupKeys(backup, prefix, advance),
+    });
+  }
   const { savedContents } = await import("../../engine/backup/rows.ts");
   const { damageOrRethrow } = await import("../../engine/backup/repository/repository.ts");
   // Damage to the store's saved rows is ignored here, since a volume can be restored without them.

@@ -121,8 +121,8 @@ async function* rowsIn(
     const where = `${name}, line ${++number}`;
     if (line.every((byte) => byte <= 0x20)) continue;
     if (number === 1 && isEtcdSnapshot(line))
-      throw new EngineError("USAGE", `${name} is a snapshot of etcd, which only etcd can read`, {
-        hint: "restore it with `etcdutl snapshot restore`, start an etcd on it, and run `cairn kv import --from-etcd URL`",
+      throw new EngineError("USAGE", `${name} is a snapshot of etcd, and has no JSON lines`, {
+        hint: "`cairn kv import --from-snapshot FILE` replaces all keys of the store by those of a snapshot",
       });
     if (!isUtf8(line))
       throw new EngineError("USAGE", `${where}: it is not UTF-8; convert the file`);

@@ -17,7 +17,7 @@ import { monotonicMs } from "../../engine/os/clock.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { command } from "../cli/spec.ts";
 import { UserCommand } from "../cli/user-command.ts";
-import { prefixBounds } from "./many.ts";
+import { prefixBounds } from "./pages.ts";
 
 const TTL_MS_MIN = 2_000;
 const TTL_MS_MAX = 86_400_000;

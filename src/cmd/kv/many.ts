@@ -4,7 +4,7 @@
  */
 
 import { existsSync } from "node:fs";
-import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
+import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { callAdminPort } from "../../engine/calls/admin-client.ts";
 import type { JsonFields } from "../../engine/calls/http-answer.ts";
@@ -13,7 +13,6 @@ import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.
 import {
   ETCD_ERRORS,
   isRequestTooLarge,
-  listIn,
   requestEtcd,
   revisionOf,
   splitIfTooLarge,
@@ -21,49 +20,11 @@ import {
 import { argumentBytes } from "../../engine/client/kv.ts";
 import type { KeyValuePair } from "../../engine/client/store-rows.ts";
 import { textOrBase64 } from "../../engine/kv/api/line.ts";
-import { prefixSpan } from "../../engine/kv/spans.ts";
 import { NO_EFFECT_CODES } from "../../engine/operations/round-robin.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { importLines } from "./import-lines.ts";
+import { type Bounds, behind, bytesIn, pagesOf, prefixBounds } from "./pages.ts";
 import { newestVersion } from "./watch.ts";
-
-const PAGE_COUNT = 10_000;
-const ZERO = Uint8Array.of(0);
-
-type Bounds = { readonly key: string; readonly range_end: string };
-
-export function prefixBounds(prefix: Uint8Array): Bounds {
-  const { key, end } = prefixSpan(prefix);
-  return { key: (key.length === 0 ? ZERO : key).toBase64(), range_end: end.toBase64() };
-}
-
-const bytesIn = (field: unknown): Uint8Array => Uint8Array.fromBase64(String(field ?? ""));
-const behind = (row: JsonFields | undefined): string =>
-  concatBytes(bytesIn(row?.["key"]), ZERO).toBase64();
-
-/** Yields a key range in pages, all read at the revision of the first page. */
-async function* pagesOf(
-  cluster: ClientCluster,
-  range: Bounds & { readonly keys_only?: boolean },
-  timeoutMs: number,
-): AsyncGenerator<{ readonly rows: JsonFields[]; readonly revision: number }> {
-  for (let [key, revision, limit] = [range.key, 0, PAGE_COUNT]; ;) {
-    let page: JsonFields;
-    try {
-      const body = { ...range, key, revision, limit };
-      page = await requestEtcd(cluster, "kv/range", body, { timeoutMs, mayRepeat: true });
-    } catch (error) {
-      if (!isRequestTooLarge(error) || limit === 1) throw error;
-      limit = Math.ceil(limit / 8);
-      continue;
-    }
-    revision ||= revisionOf(page);
-    const rows = listIn(page, "kvs");
-    yield { rows, revision };
-    if (page["more"] !== true) return;
-    key = behind(rows.at(-1));
-  }
-}
 
 /** The version of a write. One that has changed nothing may have none, and then gets the store's newest. */
 async function versionOf(
@@ -218,8 +179,9 @@ async function abandonImports(
 
 export const kvImport = command({
   name: "kv import",
-  summary: "Write the keys that `kv export` or `kv list --json` printed, or copy a running etcd",
-  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. A line with a lease is left out, since its key would never expire. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.`,
+  summary:
+    "Write the keys that `kv export` or `kv list --json` printed, or copy an etcd or its snapshot",
+  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. A line with a lease is left out, since its key would never expire. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n--from-snapshot replaces all keys, or those of a prefix, by the keys of a file that \`etcdctl snapshot save\` wrote. It first shows what will change. Clients see the old keys or the new ones, and never a mix.`,
   args: [
     {
       name: "file",
@@ -248,6 +210,24 @@ export const kvImport = command({
     },
     { name: "etcd-key", type: "string", value: "FILE", description: "the key of that certificate" },
     {
+      name: "from-snapshot",
+      type: "string",
+      value: "FILE",
+      description: "replace the keys by those of this snapshot of etcd or Cairn",
+    },
+    {
+      name: "prefix",
+      type: "string",
+      value: "PREFIX",
+      description: "with --from-snapshot: only the keys with this prefix",
+    },
+    {
+      name: "as",
+      type: "string",
+      value: "PREFIX",
+      description: "with --from-snapshot: the prefix that they get instead",
+    },
+    {
       name: "abandon",
       type: "flag",
       description: "give up all unfinished imports, and keep the keys that they wrote",
@@ -261,14 +241,28 @@ export const kvImport = command({
     "KV_CONDITION",
     "BAD_OPTION",
     "SYNC_TRIMMED",
+    "SNAPSHOT_DAMAGED",
+    "NEEDS_ANSWER",
   ],
   hints: {
     KV_CONDITION:
       "`cairn kv list` shows what the store has; move or delete those keys, or import into a new cluster",
   },
-  examples: ["cairn kv import users.jsonl"],
+  examples: [
+    "cairn kv import users.jsonl",
+    "cairn kv import --from-snapshot etcd.db --prefix /registry/",
+  ],
   async run(ctx) {
     const { "from-etcd": url, "etcd-cacert": ca, "etcd-cert": cert, "etcd-key": key } = ctx.options;
+    const { "from-snapshot": snapshot, prefix, as } = ctx.options;
+    if (snapshot !== undefined) {
+      if ((ctx.args.file ?? url ?? ca ?? cert ?? key) !== undefined || ctx.options.abandon)
+        throw new EngineError("USAGE", "--from-snapshot takes only --prefix and --as");
+      const { importSnapshot } = await import("./restore-keys.ts");
+      return importSnapshot(ctx, snapshot, { prefix, as });
+    }
+    if ((prefix ?? as) !== undefined)
+      throw new EngineError("USAGE", "--prefix and --as need --from-snapshot");
     if (ctx.options.abandon) {
       if ((ctx.args.file ?? url ?? ca ?? cert ?? key) === undefined) return abandonImports(ctx);
       throw new EngineError("USAGE", "--abandon takes no file, and no other option");

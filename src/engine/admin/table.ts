@@ -124,6 +124,11 @@ export const ROUTES = {
     bodyLimit: bodyUpTo(5 * MIB),
     answer: { revision: uint, more: flag },
   },
+  "POST /store/restore": {
+    body: { command: text },
+    bodyLimit: bodyUpTo(5 * MIB),
+    answer: { revision: uint, more: flag },
+  },
   "POST /tokens/revoke": { body: { name: text }, answer: {} },
 
   "GET /authority": {

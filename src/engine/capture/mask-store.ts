@@ -12,6 +12,7 @@ import {
   eventPartRow,
   eventRow,
   headRow,
+  inlineHeadRow,
   kvStateOf,
   leaseRow,
   NO_BYTES,
@@ -158,6 +159,9 @@ function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): Row
   switch (prefix) {
     case "kv/key/":
       return named((value) => {
+        const inline = unlessDamaged(() => inlineHeadRow.decode(value));
+        if (inline !== undefined)
+          return inlineHeadRow.encode({ ...inline, value: mask.value(name, inline.value) });
         // The row is a key's header only if its value row exists. A plain value of the older format may
         // parse as one.
         const head = unlessDamaged(() => headRow.decode(value));
@@ -213,7 +217,10 @@ function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {
   return concatBytes(value.slice(0, HISTORY_HEADER_BYTES), ...parts);
 }
 
-/** Masks the KV state row. Masked keys sort differently, so a pending range delete keeps only each span's first key. */
+/**
+ * Masks the KV state row. Masked keys sort differently, so a pending range delete keeps only each span's
+ * first key, and a restore is left out with its staged rows.
+ */
 function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
   const state = kvStateOf({ get: () => ({ value, version: 0 }) });
   if (state === null) return null;
@@ -222,5 +229,5 @@ function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
     spans: state.removal.spans.map(({ key }) => keySpan(mask.name(key))),
     from: NO_BYTES,
   };
-  return putValueOf(putState({ ...state, removal }));
+  return putValueOf(putState({ ...state, removal, restore: null }));
 }

@@ -77,7 +77,8 @@ async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: n
   return { pages, revision };
 }
 
-function* stepsOf(entries: readonly KvEntry[]): Generator<KvEntry[]> {
+/** Cuts keys into batches for one command each. */
+export function* stepsOf(entries: Iterable<KvEntry>): Generator<KvEntry[]> {
   let step: KvEntry[] = [];
   let bytes = 0;
   for (const entry of entries) {

@@ -59,6 +59,8 @@ const FAULTS = [
   "token-has-no-secret",
   "not-empty",
   "bad-import",
+  "restore-lost",
+  "no-room",
 ] as const;
 export type KvFaultCode = (typeof FAULTS)[number];
 
@@ -152,6 +154,9 @@ const operationTable = {
 } as const;
 const operations = messages(operationTable);
 
+const savedLeaseFields = { id: i64, ttlSeconds: u53, owner: tokenName, isOfKey: flag };
+export type SavedLease = Infer<typeof savedLeaseFields>;
+
 const node = text(32);
 export const kvCommandCodec = messages({
   ...operationTable,
@@ -189,6 +194,19 @@ export const kvCommandCodec = messages({
   ],
   /** Asks the leader to retain the compacted events from `revision` on, which a watch is still reading. */
   keep: [20, { revision: u53 }],
+  /** The commands of a restore (restore.ts), which need format 9 of the cluster. */
+  "restore-begin": [21, { id: i64, prefix: key, sourceRevision: u53, isCopy: flag }],
+  "restore-stage": [
+    22,
+    {
+      id: i64,
+      leases: list(struct(savedLeaseFields), IMPORT_COUNT_MAX),
+      entries: list(struct(entryFields), IMPORT_COUNT_MAX),
+    },
+  ],
+  "restore-switch": [23, { id: i64, keyCount: u53 }],
+  "restore-drop": [24, { id: i64 }],
+  "restore-step": [25, {}],
 });
 export type KvCommand = MessageOf<typeof kvCommandCodec>;
 
@@ -249,7 +267,7 @@ export type KvResult = MessageOf<typeof kvResultCodec>;
 export const mayGrowStore = (command: KvCommand): boolean =>
   command.kind === "txn"
     ? command.success.some(mayGrowStore) || command.failure.some(mayGrowStore)
-    : ["put", "put-for", "grant", "import"].includes(command.kind);
+    : ["put", "put-for", "grant", "import", "restore-stage"].includes(command.kind);
 
 /** Whether a command is idempotent, so that it may be resent while its outcome is unknown. */
 export const isIdempotent = (command: KvCommand): boolean =>

@@ -13,7 +13,7 @@ import { RowBlock } from "../store/row-block.ts";
 import { scanStep } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { type KvState, kvStateIfAny, NO_BYTES, putState, rowKeys } from "./schema.ts";
-import { currentKeyState, type KvView } from "./stored.ts";
+import { currentKeyState, type KvView, kvViewOf } from "./stored.ts";
 
 export const KV_ROWS = rowsUnder(utf8("kv/"));
 const KEYS = replicatedKeys.kv(NO_BYTES);
@@ -39,7 +39,7 @@ export function* kvBackupRows(stored: StoreSnapshot): Generator<Op[]> {
     yield [{ op: "put", key: OLDEST_HISTORY, value, wroteAt: newest.version }];
   }
   const state = kvStateIfAny(view);
-  const source = state && { view, state };
+  const source = state && kvViewOf(view, state);
   const block = new RowBlock();
   for (let from: Uint8Array | null = KV_ROWS.from; from !== null;) {
     from = scanStep(stored, block, { from, to: KV_ROWS.end }, () => {});
@@ -56,6 +56,8 @@ function isCurrent(source: KvView | null, row: Uint8Array): boolean {
   const isUnder = (prefix: Uint8Array): boolean => prefix.every((byte, at) => row[at] === byte);
   if (HISTORY.some(isUnder)) return false;
   if (source === null) return true;
+  // A restore that has switched goes on in the restored cluster, and any other is left out.
+  if (isUnder(rowKeys.staged)) return source.state.restore?.switched != null;
   const headAt = (keyAt: number) => currentKeyState(source, row.subarray(keyAt));
   if (isUnder(rowKeys.values)) {
     const { length } = rowKeys.values;
@@ -78,5 +80,6 @@ function settled(state: KvState): Op {
     historyBytes: 0,
     leaseCount: leaseCount - Number(removal !== null && removal.lease !== 0n),
     removal: null,
+    restore: state.restore?.switched == null ? null : state.restore,
   });
 }

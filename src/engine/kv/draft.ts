@@ -31,10 +31,17 @@ import {
   valueKey,
 } from "./schema.ts";
 import { type KeySpan, spanContains } from "./spans.ts";
-import { currentKeyState, isBulkDeleted, type KeyState, type KvView } from "./stored.ts";
+import { isUnmoved, restoredView, stagedKey } from "./staged.ts";
+import {
+  currentKeyState,
+  isBulkDeleted,
+  type KeyState,
+  type KvView,
+  replacedRowOps,
+} from "./stored.ts";
 
 /** Bytes that one request may read and write. Its batch is stored as one value, of at most 4 MiB. */
-const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
+export const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
 /** A proposal ends once its commands have read or changed this many keys. */
 const PROPOSAL_ROWS = 2_000;
 /** A request that touches more bytes than this must be the first in its proposal. */
@@ -71,7 +78,7 @@ class Overlay {
   }
 
   /** A view that includes the staged writes. It is valid until the next write. */
-  get view(): View {
+  get rows(): View {
     if (this.overlaidCount < this.ops.length)
       addToOverlay(this.layer, this.version, this.ops.slice(this.overlaidCount));
     this.overlaidCount = this.ops.length;
@@ -99,7 +106,7 @@ export class ProposalDraft extends Overlay implements KvView {
   isEmpty = true;
   /** Counts the rows and bytes that this proposal's commands have read and written. */
   readonly meter = new WorkBudget(PROPOSAL_ROWS, TOUCHED_BYTES_MAX);
-  /** Whether a command is waiting for the bulk delete in progress, which this proposal then advances. */
+  /** Whether a command is waiting for the bulk delete or the restore in progress, which this proposal then advances. */
   isRemovalAwaited = false;
   /** Leases that may have ended, or lost their last key. */
   readonly vacated = new Set<bigint>();
@@ -109,10 +116,15 @@ export class ProposalDraft extends Overlay implements KvView {
 
   constructor(before: View, version: number, state: KvState, term: LeaderTerm) {
     super(before, version);
-    this.before = before;
+    this.before = restoredView(before, state);
     this.proposed = version;
     this.state = state;
     this.term = term;
+  }
+
+  /** The keys as clients see them after the staged writes. It is valid until the next write. */
+  get view(): View {
+    return restoredView(this.rows, this.state);
   }
 
   /** The number of further operations for which the disks have space. */
@@ -132,6 +144,13 @@ export class ProposalDraft extends Overlay implements KvView {
     throw NEXT_PROPOSAL;
   }
 
+  /** If the rows of a restore are being moved, defers the current command by throwing `NEXT_PROPOSAL`. */
+  awaitMove(): void {
+    if (this.state.restore?.switched == null) return;
+    this.isRemovalAwaited = true;
+    throw NEXT_PROPOSAL;
+  }
+
   /** Records `changes` as the next revision, or as the first part of a bulk delete. The history grows by `bytes`. */
   advance(changes: RevisionEvent, bytes: number, removal: BulkDelete | null): void {
     const { state } = this;
@@ -147,6 +166,7 @@ export class ProposalDraft extends Overlay implements KvView {
       headsAfter: state.headsAfter,
       removal: removal ?? state.removal,
       leaseClockMs: state.leaseClockMs,
+      restore: state.restore,
     };
     if (removal !== null) {
       this.put(rowKeys.event(revision), eventPartRow.encode({ bytes, changes, isLast: false }));
@@ -205,7 +225,7 @@ export class RevisionDraft {
     this.own ??= new Overlay(draft.view, draft.proposed);
     for (const op of ops.slice(this.own.ops.length)) this.own.ops.push(op);
     return {
-      view: this.own.view,
+      view: this.own.rows,
       state: removal === null ? draft.state : { ...draft.state, removal },
     };
   }
@@ -242,6 +262,10 @@ export class RevisionDraft {
   remove(keys: KeySpan | bigint): number {
     const { draft, number: revision } = this;
     draft.awaitRemoval();
+    // The move may itself wait for the room that this delete would free, so its client must split it.
+    if (draft.state.restore?.switched != null && draft.term.isTight && typeof keys !== "bigint")
+      throw new KvFault("too-wide");
+    draft.awaitMove();
     if (draft.written.size > 0) throw NEXT_PROPOSAL;
     const first = { revision, partCount: 1, lease: 0n, spans: [], from: NO_BYTES, counts: [0] };
     if (typeof keys === "bigint") {
@@ -310,12 +334,33 @@ export class RevisionDraft {
       this.draft.vacated.add(lease);
     }
     if (!term.isTight) this.historyBytes += key.length + valueBytes;
-    if (hasValueRow(state, modRevision)) {
+    if (value === null) {
+      invariant(hasValueRow(state, modRevision), "kv: a key without a head is read with its value");
       if (term.isTight) this.ops.push({ op: "del", key: valueKey(state, modRevision, key) });
-    } else if (!term.isTight) {
-      invariant(value !== null, "kv: a key without a head is read with its value");
+    } else if (!term.isTight)
       this.ops.push({ op: "put", key: valueKey(state, modRevision, key), value });
+  }
+
+  /**
+   * Adds what a write needs to keys that a restore has not moved yet: the rows of the replaced keys go
+   * first, and the staged rows, which readers see, get the same changes.
+   */
+  private followRestore(): void {
+    const { draft, ops } = this;
+    const { state, rows } = draft;
+    const unmoved = ops.filter(({ key }) => isUnmoved(state, key));
+    if (unmoved.length === 0) return;
+    // The write keeps the restored value in the history, where an earlier event may still name its row.
+    if (state.swept < (state.restore?.switched?.revision ?? 0)) draft.awaitMove();
+    for (const { key } of this.changes.values()) {
+      const head = replicatedKeys.kv(key);
+      if (isUnmoved(state, head))
+        ops.unshift(...replacedRowOps({ view: rows, state }, key, rows.get(head), draft.vacated));
     }
+    for (const op of unmoved) ops.push({ ...op, key: stagedKey(op.key) });
+    for (const { key } of unmoved) this.meter.spend(0, 2 * key.length + CHANGE_BYTES);
+    // Once the keys are moved, the write needs less.
+    if (this.meter.isSpent || ops.length >= draft.term.opsMax) draft.awaitMove();
   }
 
   /** Charges the proposal's budget for this revision's work, whether or not the revision was committed. */
@@ -330,6 +375,7 @@ export class RevisionDraft {
     const { draft, changes, number, historyBytes, removal } = this;
     if (changes.size === 0 && removal === null) return;
     invariant(number === draft.state.revision + 1, "kv: revisions follow each other without a gap");
+    if (draft.state.restore?.switched != null) this.followRestore();
     if (this.ops.length >= draft.term.opsMax) throw new KvFault("too-wide");
     if (this.ops.length >= draft.opsLeft) throw NEXT_PROPOSAL;
     const isLarge = TOUCHED_BYTES_MAX - this.meter.bytes > SHARING_BYTES_MAX;

@@ -11,10 +11,10 @@ import { grantLease, LEASE_COUNT_MAX, renewKvLeases } from "./leases.ts";
 import { hasValueRow, headRow, leaseRow, NO_BYTES, rowKeys, valueKey } from "./schema.ts";
 
 /** The highest revision that can be imported. It leaves headroom for the revision jumps of later recoveries. */
-const REVISION_MAX = 2 ** 50;
+export const REVISION_MAX = 2 ** 50;
 const ENTRY_OPS = 3;
 /** Byte limit for an import step. With the rows that repeat each key, it fits in one version. */
-const IMPORT_BYTES_MAX = 3.5 * 1_024 * 1_024;
+export const IMPORT_BYTES_MAX = 3.5 * 1_024 * 1_024;
 const KEY_COPY_COUNT = 4;
 
 /** Jumps to the next revision above `revision`, and makes that the oldest readable one. */
@@ -28,6 +28,7 @@ function leap(draft: ProposalDraft, revision: number): KvResult {
 function mustBeAlone(draft: ProposalDraft): void {
   if (draft.state.headsAfter === null) throw new KvFault("not-finalized");
   draft.awaitRemoval();
+  draft.awaitMove();
   if (!draft.isEmpty) throw NEXT_PROPOSAL;
 }
 

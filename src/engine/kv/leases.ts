@@ -27,6 +27,7 @@ import { WorkBudget } from "./range.ts";
 import { leasedKeys } from "./removal.ts";
 import { type Lease, leaseIdIn, leaseRow, REQUEST_KEYS_MAX, rowKeys } from "./schema.ts";
 import { endOfSpan, isUnbounded, type KeySpan, spanContains } from "./spans.ts";
+import { isLeaseUnmoved, stagedKey } from "./staged.ts";
 import type { KeyState, KvView } from "./stored.ts";
 import { type KeyAccess, tokenOf } from "./tokens.ts";
 
@@ -94,7 +95,10 @@ function reply(draft: ProposalDraft, lease: Lease | null, leftSeconds = lease?.t
 }
 
 export function mustBeGrantable({ view, state }: KvView, id: bigint): void {
-  if (view.get(rowKeys.lease(id)) !== null) throw new KvFault("lease-exists");
+  const row = rowKeys.lease(id);
+  // Whoever got the ID of a staged lease would decide when the restored keys expire.
+  const isStaged = state.restore?.isDropped === false && view.get(stagedKey(row)) !== null;
+  if (isStaged || view.get(row) !== null) throw new KvFault("lease-exists");
   if (state.leaseCount >= LEASE_COUNT_MAX) throw new KvFault("too-many-leases");
 }
 
@@ -185,6 +189,7 @@ function end(draft: ProposalDraft, id: bigint, lease: Lease): boolean {
     draft.isRemovalAwaited = true;
     return false;
   }
+  if (isLeaseUnmoved(draft.view, draft.state, id)) draft.awaitMove();
   const mayRemove = draft.state.headsAfter !== null;
   const isWhole = inNewRevision(draft, (revision) => {
     const meter = mayRemove ? revision.share : revision.meter;
@@ -275,7 +280,7 @@ function stampUnheard(draft: ProposalDraft): boolean {
     draft.meter.spend(1, 0);
     clearDeadline(unheard, id);
     const lease = storedLease(draft, id);
-    if (lease === null) continue;
+    if (lease === null || isLeaseUnmoved(draft.view, draft.state, id)) continue;
     const stampMs = stampFor(draft, resumeLease(draft, id, lease));
     if (stampMs !== null) draft.put(rowKeys.lease(id), leaseRow.encode({ ...lease, stampMs }));
   }

@@ -74,8 +74,11 @@ function* headsLeft(
   }
 }
 
-/** Runs one step of the bulk delete in progress, after the proposal's last command: erases some keys' rows. */
-export function stepBulkDelete(draft: ProposalDraft): void {
+/**
+ * Runs one step of the bulk delete in progress, after the proposal's last command: erases some keys'
+ * rows. The batch may grow by `roomBytes`.
+ */
+export function stepBulkDelete(draft: ProposalDraft, roomBytes: number): void {
   const { removal } = draft.state;
   const countMax = Math.min(STEP_KEYS, Math.floor((draft.opsLeft - 2) / OPS_PER_DELETE));
   if (removal === null || countMax <= 0) return;
@@ -83,7 +86,8 @@ export function stepBulkDelete(draft: ProposalDraft): void {
   let bytes = 0;
   let next: Uint8Array | null = null;
   for (const head of headsLeft(draft, removal)) {
-    if (part.changes.size === countMax || bytes >= STEP_BYTES) {
+    const isTooLarge = bytes + deleteCostBytes(head) > roomBytes;
+    if (part.changes.size === countMax || bytes >= STEP_BYTES || isTooLarge) {
       next = head.key.slice();
       break;
     }

@@ -23,7 +23,7 @@ import {
   u32,
   u53,
 } from "../wire/codec.ts";
-import { KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
+import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 import { NESTED_OPS_MAX } from "./settings.ts";
 
@@ -90,6 +90,10 @@ export const rowKeys = {
   /** The key of an empty index row, which attaches a key to a lease. */
   leased: (id: bigint, key: Uint8Array) => leased(i64be(id), key),
   allLeased: leased(),
+  /** The prefix of the rows that a restore has staged (staged.ts). */
+  staged: utf8("kv/new/"),
+  /** The key of the row that the newest restore wrote when it switched. */
+  restored: utf8("kv/restored"),
   token: (name: string) => utf8(`kv/token/${name}`),
   /** The key of the row that holds the URL of a member's etcd port. */
   port: (node: string) => utf8(`kv/port/${node}`),
@@ -121,6 +125,26 @@ const removalFields = {
 /** A bulk delete: its keys vanish at one revision, but their rows are erased over several versions (removal.ts). */
 export type BulkDelete = Infer<typeof removalFields>;
 
+const restoreFields = {
+  /** A random number, by which the client's commands name this restore. */
+  id: i64,
+  prefix: bytes(KV_KEY_BYTES_MAX),
+  /** The revision of the store that the keys come from. */
+  sourceRevision: u53,
+  /** Whether the keys had another prefix there. */
+  isCopy: flag,
+  keyCount: u53,
+  /** The number of staged leases that the store did not have. */
+  leaseCount: u53,
+  /** Whether the staged rows are being erased. */
+  isDropped: flag,
+  /** When the staged keys took effect. Those below the key `from` have been moved to their places. */
+  switched: nullable(struct({ version: u53, revision: u53, from: bytes(KV_KEY_BYTES_MAX) })),
+};
+/** A restore of the keys of a prefix, which are staged, switched to at one revision, and then moved (restore.ts). */
+export type KvRestore = Infer<typeof restoreFields>;
+export const restoredRow = record("kv restored", { id: i64, revision: u53 });
+
 const stateFields = {
   revision: u53,
   /** The oldest revision that can be read or watched; 0 before the first compaction. */
@@ -135,6 +159,8 @@ const stateFields = {
   removal: addedField(2, struct(removalFields)),
   /** The lease clock (lease-clock.ts), or null for 0. Only a cluster of format 8 has one. */
   leaseClockMs: addedField(3, u53),
+  /** The restore in progress. Only a cluster of format 9 has one. */
+  restore: addedField(4, struct(restoreFields)),
 };
 export type KvState = Infer<typeof stateFields>;
 const stateRow = record("kv state", stateFields);
@@ -165,6 +191,14 @@ export const metaRow = record("kv meta", metaFields);
 
 /** A key's head: the metadata that format 3 stores under `kv/key/` in place of the value. */
 export const headRow = record("kv head", { ...metaFields, valueBytes: u32 });
+
+export const INLINE_HEAD_FORMAT = 2;
+/** The head of a restored key whose value has no row of its own. Only a cluster of format 9 has one. */
+export const inlineHeadRow = record(
+  "kv head",
+  { ...metaFields, value: bytes(ETCD_VALUE_BYTES_MAX) },
+  INLINE_HEAD_FORMAT,
+);
 
 /** Whether the value of this revision was written in format 3, and so has a row of its own. */
 export const hasValueRow = ({ headsAfter }: KvState, modRevision: number): boolean =>

@@ -21,7 +21,7 @@ import {
   kvCommandCodec,
   kvResultCodec,
 } from "./commands.ts";
-import { inNewRevision, NEXT_PROPOSAL, ProposalDraft } from "./draft.ts";
+import { inNewRevision, NEXT_PROPOSAL, ProposalDraft, TOUCHED_BYTES_MAX } from "./draft.ts";
 import { compactHistory, retainForWatches, sweepHistory } from "./history.ts";
 import { beginImport, importKeys } from "./import.ts";
 import {
@@ -34,6 +34,8 @@ import {
   timeToLive,
 } from "./leases.ts";
 import { pollBulkDelete, stepBulkDelete } from "./removal.ts";
+import { performRestore } from "./restore.ts";
+import { stepRestore } from "./restore-move.ts";
 import {
   FORMAT_KEY,
   KV_FORMAT,
@@ -139,6 +141,7 @@ function upgrade(body: Upgrade, view: View, version: number): CommandResult {
         headsAfter,
         removal: null,
         leaseClockMs: null,
+        restore: null,
       }),
     ],
     outcome: done({ kind: "done", revision, more: false }),
@@ -178,12 +181,15 @@ function proposalOf(draft: ProposalDraft): BatchEvaluator {
       const from = draft.ops.length;
       draft.writeEvents();
       hasStepped = draft.isRemovalAwaited;
-      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) stepBulkDelete(draft);
+      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) {
+        const step = draft.state.removal === null ? stepRestore : stepBulkDelete;
+        step(draft, TOUCHED_BYTES_MAX - bytes);
+      }
       flagVacatedLeases(draft);
       const { state } = draft;
       invariant(state.revision >= first.revision, "kv: the revision never falls");
       invariant(state.compacted >= first.compacted, "kv: a compaction is never undone");
-      return state === first ? [] : [...draft.ops.slice(from), putState(state)];
+      return [...draft.ops.slice(from), ...(state === first ? [] : [putState(state)])];
     },
   };
 }
@@ -222,7 +228,16 @@ function plain(
     const { ops, outcome } = kvService.evaluate({ ...command, body }, view, proposed, place);
     const [op] = ops;
     const before = op === undefined ? null : draft.headBefore(body.key);
-    revision.meter.spend(1, before?.value?.length ?? 0);
+    const copiedBytes = before?.value?.length ?? 0;
+    // A value that is stored in its head is copied to the history, in the same version as the new one.
+    if (op?.op === "put" && copiedBytes + op.value.length > TOUCHED_BYTES_MAX) {
+      draft.awaitMove();
+      return refused(
+        "USAGE",
+        "the key's old and new value are too large together: delete it first",
+      );
+    }
+    revision.meter.spend(1, copiedBytes);
     if (op?.op === "put") revision.put(body.key, op.value, lease, before);
     else if (before !== null) revision.delete(before);
     return outcome;
@@ -273,6 +288,12 @@ function perform(
       return beginImport(draft, command.revision);
     case "import":
       return importKeys(draft, command);
+    case "restore-begin":
+    case "restore-stage":
+    case "restore-switch":
+    case "restore-drop":
+    case "restore-step":
+      return performRestore(draft, command);
     case "revoke-token":
       revokeToken(draft, command.name);
       return unchanged(draft);

@@ -1,6 +1,7 @@
 /**
  * Finds keys, values and events in the rows of any format (docs/design/revisions.md).
  */
+import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import type { RowSpan } from "../paxos/services/large-read.ts";
@@ -11,8 +12,9 @@ import {
   decodeEventGroup,
   eventKeyRevision,
   GROUP_CHANGES_MAX,
-  hasValueRow,
   headRow,
+  INLINE_HEAD_FORMAT,
+  inlineHeadRow,
   type KeyMeta,
   type KvState,
   kvStateIfAny,
@@ -23,6 +25,7 @@ import {
   valueKey,
 } from "./schema.ts";
 import { endOfSpan, isUnbounded, type KeySpan, spanContains } from "./spans.ts";
+import { restoredView } from "./staged.ts";
 
 /** A consistent view of the KV store, from which keys and events are read. */
 export type KvView = {
@@ -31,6 +34,12 @@ export type KvView = {
   /** The newest events of a proposal, which have no row yet. */
   readonly unwritten?: readonly RevisionEvent[];
 };
+
+/** Returns the keys as clients see them in these rows. */
+export const kvViewOf = (view: View, state: KvState): KvView => ({
+  view: restoredView(view, state),
+  state,
+});
 
 /** The newest state of a key. `value` is null if it has a row of its own, and was not read. */
 export type KeyState = KeyMeta & {
@@ -62,11 +71,36 @@ function metaOf(view: View, key: Uint8Array, row: ViewValue): KeyMeta {
 
 /** Decodes a key's metadata from its row under `kv/key/`. */
 export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: ViewValue): KeyState {
+  if (row.value[0] === INLINE_HEAD_FORMAT && isHead(state, row)) {
+    const { value, createRevision, modRevision, version, lease } = inlineHeadRow.decode(row.value);
+    return { key, value, valueBytes: value.length, createRevision, modRevision, version, lease };
+  }
   const head = isHead(state, row) ? headRow.decode(row.value) : null;
   const { createRevision, modRevision, version, lease } = head ?? metaOf(view, key, row);
   const value = head === null ? row.value : null;
   const valueBytes = head?.valueBytes ?? row.value.length;
   return { key, value, valueBytes, createRevision, modRevision, version, lease };
+}
+
+/**
+ * If a restore has replaced the key in this stored head, returns the deletes of the key's other rows,
+ * and adds its lease to `vacated`. A head that was written after the switch is not replaced.
+ */
+export function replacedRowOps(
+  source: KvView,
+  key: Uint8Array,
+  row: ViewValue | null,
+  vacated: Set<bigint>,
+): Op[] {
+  const { state } = source;
+  if (row === null || row.version > (state.restore?.switched?.version ?? 0)) return [];
+  const { value, modRevision, lease } = decodeKeyState(source, key, row);
+  const keys = [value === null ? valueKey(state, modRevision, key) : rowKeys.meta(key)];
+  if (lease !== 0n) {
+    keys.push(rowKeys.leased(lease, key));
+    vacated.add(lease);
+  }
+  return keys.map((each) => ({ op: "del", key: each }));
 }
 
 /** Whether a bulk delete in progress has deleted this key, but not yet erased its row. */
@@ -98,13 +132,15 @@ export const withValue = (source: KvView, head: KeyState): KvEntry =>
 export const entryAt = (source: KvView, key: Uint8Array, meta: KeyMeta): KvEntry =>
   toKvEntry(key, valueAt(source, key, meta.modRevision), meta);
 
-export function valueAt({ view, state }: KvView, key: Uint8Array, modRevision: number): Uint8Array {
-  const row =
-    view.get(valueKey(state, modRevision, key)) ??
-    (hasValueRow(state, modRevision) ? null : view.get(replicatedKeys.kv(key)));
-  if (row === null)
+export function valueAt(source: KvView, key: Uint8Array, modRevision: number): Uint8Array {
+  const { view, state } = source;
+  const own = view.get(valueKey(state, modRevision, key));
+  if (own !== null) return own.value;
+  const row = view.get(replicatedKeys.kv(key));
+  const head = row && decodeKeyState(source, key, row);
+  if (head?.value == null || head.modRevision !== modRevision)
     throw new EngineError("STORE_CORRUPT", `a value of revision ${modRevision} is missing`);
-  return row.value;
+  return head.value;
 }
 
 /** Whether `valueAt` can still find a value that may have been compacted. */
@@ -117,15 +153,17 @@ export const isValueRetained = (
   currentKeyState(source, key)?.modRevision === modRevision;
 
 /** Wraps a view so that rows under `kv/key/` hold their values, as in format 1. With `isKeysOnly`, no value is looked up. */
-export function inlineValueView(view: View, isKeysOnly = false): View {
-  const state = kvStateIfAny(view);
-  if (state === null || state.headsAfter === null) return view;
-  const source = { view, state };
+export function inlineValueView(rows: View, isKeysOnly = false): View {
+  const state = kvStateIfAny(rows);
+  if (state === null || state.headsAfter === null) return rows;
+  const source = kvViewOf(rows, state);
+  const { view } = source;
   const plain = (rowKey: Uint8Array, row: ViewValue): ViewValue | null => {
     const key = userKeyOf(rowKey);
     if (isBulkDeleted(source, key, row)) return null;
     if (!isHead(state, row) || isKeysOnly) return row;
-    const value = valueAt(source, key, headRow.decode(row.value).modRevision);
+    const head = decodeKeyState(source, key, row);
+    const value = head.value ?? valueAt(source, key, head.modRevision);
     return { value, version: row.version };
   };
   return {

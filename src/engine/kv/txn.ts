@@ -108,7 +108,7 @@ function put(
   revision.meter.spend(1, before?.value?.length ?? 0);
   const newValue = keepsValue && before !== null ? withValue(draft, before).value : value;
   revision.put(key, newValue, keepsLease ? (before?.lease ?? lease) : lease, before);
-  mustFit(revision.meter);
+  mustFit(draft, revision.meter);
   const heads = wantsPrev && before !== null ? [before] : [];
   if (!tryChargeValues(heads, meterForReads(draft, revision))) return defer(draft, revision);
   const prevs = heads.map((head) => withValue(draft, head));
@@ -135,7 +135,7 @@ function remove(
   if (!fits) {
     if (!mayRemove) throw tooWide(draft);
     const place = revision.remove(operation);
-    mustFit(revision.meter);
+    mustFit(draft, revision.meter);
     return { kind: "deferred", revision: revision.reached, base: draft.state.revision, place };
   }
   const prevs = wantsPrev ? heads.map((head) => withValue(source, head)) : [];
@@ -143,7 +143,7 @@ function remove(
     if (mayRemove) revision.meter.spend(0, head.value?.length ?? 0);
     revision.delete(head);
   }
-  mustFit(revision.meter);
+  mustFit(draft, revision.meter);
   return { kind: "delete", revision: revision.reached, count: heads.length, prevs };
 }
 
@@ -167,8 +167,11 @@ function tooWide(draft: ProposalDraft): KvFault {
   return new KvFault("too-wide");
 }
 
-function mustFit(meter: WorkBudget): void {
-  if (meter.isSpent) throw new KvFault("too-wide");
+function mustFit(draft: ProposalDraft, meter: WorkBudget): void {
+  if (!meter.isSpent) return;
+  // Until a restored key is moved, its value counts whenever its head is read.
+  draft.awaitMove();
+  throw new KvFault("too-wide");
 }
 
 /** Finds a range without pausing, as the leader's step must. Returns null if it exceeds the budget. */

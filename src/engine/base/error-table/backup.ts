@@ -32,6 +32,13 @@ export const backupErrors = {
     "a file of the backups is damaged or missing",
     "`cairn backup verify` shows which backups are intact; docs/backup.md says how to go on",
   ),
+  SNAPSHOT_DAMAGED: row(
+    7,
+    500,
+    false,
+    "the file is cut short, damaged or not a snapshot of etcd",
+    "no key has changed; copy the file again, or make a new one with `etcdctl snapshot save`",
+  ),
   CAPTURE_DAMAGED: row(
     7,
     500,

@@ -10,7 +10,14 @@ import { HASH_BYTES } from "../../base/ids.ts";
 import type { Detail } from "../../base/run-page.ts";
 import { pluralized } from "../../base/text.ts";
 import { kvCommandCodec, kvResultCodec } from "../../kv/commands.ts";
-import { decodeEventGroup, headRow, kvStateOf, leaseRow } from "../../kv/schema.ts";
+import {
+  decodeEventGroup,
+  headRow,
+  INLINE_HEAD_FORMAT,
+  inlineHeadRow,
+  kvStateOf,
+  leaseRow,
+} from "../../kv/schema.ts";
 import { bundleOffsets, entryAt, entryCountOf } from "../../log/format/entry.ts";
 import { readCursor } from "../../log/merge/cursor.ts";
 import { headRecord, mergeRows, readEdge } from "../../log/merge/records.ts";
@@ -152,7 +159,7 @@ const ROWS: readonly (readonly [name: RegExp, decode: (row: Row) => unknown])[] 
   [/^cluster\/map$/, ({ value }) => decodeMap(value)],
   [/^sync\/synchronizing$/, ({ snap }) => syncRows.flag(snap)],
   [/^sync\/cursor$/, ({ snap }) => syncRows.cursor(snap)],
-  [/^kv\/key\//, ({ value }) => headRow.decode(value)],
+  [/^kv\/(new\/)?key\//, ({ value }) => (value[0] === INLINE_HEAD_FORMAT ? inlineHeadRow : headRow).decode(value)],
   [/^kv\/rev\//, ({ value }) => decodeEventGroup(value)],
   [/^kv\/lease\//, ({ value }) => leaseRow.decode(value)],
   [/^kv\/state$/, ({ snap }) => kvStateOf(storedView(snap))],

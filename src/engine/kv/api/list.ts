@@ -2,6 +2,7 @@
  * Builds a page of `GET /kv/` as JSON lines (docs/http-api.md). Short pages are built on the main
  * thread, and the others on a worker thread.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import { scan, scanSpanOf, userKeyOf } from "../../paxos/services/kv.ts";
 import {
@@ -15,7 +16,8 @@ import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { splitIntoParts, type WorkBudget } from "../range.ts";
 import { FORMAT_KEY, kvStateIfAny, rowKeys } from "../schema.ts";
-import { currentKeyState, inlineValueView, isBulkDeleted } from "../stored.ts";
+import { restoredView } from "../staged.ts";
+import { currentKeyState, inlineValueView, isBulkDeleted, kvViewOf } from "../stored.ts";
 import { jsonLine, keyLine, textOrBase64 } from "./line.ts";
 import { encodeKvLines } from "./page-lines.ts";
 
@@ -40,8 +42,9 @@ type Page = ReturnType<typeof scan>;
 function rowsOf(request: KvListRequest, view: View, version: number, bytesMax?: number): Page {
   const page = scan(request, inlineValueView(view, request.only !== undefined), version, bytesMax);
   const state = request.only === undefined ? kvStateIfAny(view) : null;
-  if (state === null || state.leaseCount === 0) return page;
-  const leaseOf = (key: Uint8Array) => currentKeyState({ view, state }, key)?.lease;
+  if (state === null || (state.leaseCount === 0 && state.restore === null)) return page;
+  const source = kvViewOf(view, state);
+  const leaseOf = (key: Uint8Array) => currentKeyState(source, key)?.lease;
   return { ...page, rows: page.rows.map((row) => ({ ...row, lease: leaseOf(row.key) })) };
 }
 
@@ -57,7 +60,7 @@ function* countPage(request: KvListRequest, view: View, version: number): ReadSt
   const limit = Math.min(request.limit, COUNTED_MAX);
   let [count, rowCount, more] = [0, 0, false];
   let last: Uint8Array | undefined;
-  for (const row of view.range(from, end)) {
+  for (const row of restoredView(view, state).range(from, end)) {
     if (++rowCount % SHORT_ROWS === 0) yield;
     if (state?.removal != null && isBulkDeleted({ view, state }, userKeyOf(row.key), row)) continue;
     more = count === limit;
@@ -88,9 +91,14 @@ export function readShortList(
 export const largeListRead: LargeRead<KvListRequest, ListPage> = {
   name: "kv.list",
   spansOf: ({ prefix }) =>
-    [replicatedKeys.kv(prefix), FORMAT_KEY, rowKeys.state, rowKeys.values, rowKeys.metas].map(
-      rowsUnder,
-    ),
+    [
+      replicatedKeys.kv(prefix),
+      FORMAT_KEY,
+      rowKeys.state,
+      rowKeys.values,
+      rowKeys.metas,
+      rowKeys.staged,
+    ].map(rowsUnder),
   *run({ view, version }, request) {
     if (request.only === "count") return yield* countPage(request, view, version);
     const { rows, more } = rowsOf(request, view, version);

@@ -22,7 +22,7 @@ import {
   storedNumber,
   versionsIn,
 } from "../../store/versions.ts";
-import { rowKeys } from "../schema.ts";
+import { inlineHeadRow, rowKeys } from "../schema.ts";
 import { errorLine, type KvLine, kvLine } from "./line.ts";
 
 /** The applied state of a node's replica, as a watcher reads it. */
@@ -81,6 +81,12 @@ export function changesAfter<Change extends Keyed>(
       "SYNC_TRIMMED",
       `changes after version ${after} were requested, but the oldest version kept is ${first}`,
     );
+  const restoredAt = snap.row("replicated", rowKeys.restored)?.wroteAt ?? 0;
+  if (after < restoredAt)
+    throw new EngineError(
+      "SYNC_TRIMMED",
+      `changes after version ${after} were requested, but version ${restoredAt} has restored keys`,
+    );
   const rows = replicatedOf(snap);
   const changes: Change[] = [];
   let bytes = 0;
@@ -107,13 +113,18 @@ export function changesOfVersion(rows: ReplicatedReader, version: number): Chang
   const changes: KvLine[] = [];
   /** In format 3, a batch puts a key's value row just before the key's metadata row. */
   let apart: Uint8Array | null = null;
+  /** A head that directly follows the delete of a staged row holds its value. */
+  let isMoved = false;
+  const valueIn = (row: Uint8Array): Uint8Array =>
+    apart ?? (isMoved ? inlineHeadRow.decode(row).value : row);
   for (const op of decodeBatch(batch).batch) {
     if (op.op !== "delRange" && begins(op.key, KEY_PREFIX))
       changes.push({
         key: op.key.slice(KEY_PREFIX.length),
         version,
-        value: op.op === "put" ? (apart ?? op.value) : null,
+        value: op.op === "put" ? valueIn(op.value) : null,
       });
+    isMoved = op.op === "del" && begins(op.key, rowKeys.staged);
     apart = op.op === "put" && begins(op.key, rowKeys.values) ? op.value : null;
   }
   return { changes, batchBytes: batch.length };

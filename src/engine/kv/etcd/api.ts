@@ -25,7 +25,7 @@ import { ELECTION_METHODS, observeElection } from "./election.ts";
 import { type EtcdError, etcdError, noLeader, serverStopped, toEtcdError } from "./errors.ts";
 import { EVERY_KEY } from "./hash.ts";
 import { acquireEtcdLock } from "./lock.ts";
-import { MAINTENANCE_METHODS, noSnapshots } from "./maintenance.ts";
+import { MAINTENANCE_METHODS } from "./maintenance.ts";
 import { CallCounts } from "./metrics.ts";
 import type { Encoding } from "./pieces.ts";
 import { type EtcdMessage, type Int64, int64, type MethodName } from "./proto.ts";
@@ -87,7 +87,6 @@ export class EtcdApi {
     const reader = { client, encoding };
     if (name === "health") return { status: this.deps.isReady() ? SERVING : NOT_SERVING };
     if (name === "authenticate") return this.authenticate(String(request["password"]));
-    if (name === "snapshot") throw noSnapshots();
     const caller = await this.admit(credentials);
     await store.open();
     switch (name) {
@@ -121,6 +120,10 @@ export class EtcdApi {
       case "leases":
         await store.catchUp();
         return this.reads.leases(caller.name, reader);
+      case "snapshot":
+        if (caller.grants !== null) throw denied();
+        await store.catchUp();
+        return this.reads.snapshot(reader);
       case "lock":
         return acquireEtcdLock(request, new EtcdDelegate(this, credentials, client));
       case "campaign":

@@ -13,6 +13,7 @@ const STATUSES = {
   missing: [5, 404, "NOT_FOUND"],
   denied: [7, 403, "NOT_ALLOWED"],
   exhausted: [8, 429, "INPUT_TOO_LARGE"],
+  full: [8, 429, "STORE_FULL"],
   conflict: [9, 400, "KV_CONDITION"],
   range: [11, 400, "NOT_FOUND"],
   unimplemented: [12, 501, "USAGE"],
@@ -73,6 +74,14 @@ const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string, prefix?: st
   "token-has-no-secret": ["invalid", "that token is for a certificate, and has no secret"],
   "not-empty": ["conflict", "the store has keys, and an import needs an empty one"],
   "bad-import": ["invalid", "the revisions of the import are impossible"],
+  "restore-lost": [
+    "conflict",
+    "the restore was given up, since another has begun or this one was silent for two minutes; it has changed no key",
+  ],
+  "no-room": [
+    "full",
+    "the disks of too many members are too full for a restore; it has changed no key",
+  ],
   "token-exists": ["conflict", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],

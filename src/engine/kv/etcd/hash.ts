@@ -8,7 +8,7 @@ import type { LargeRead } from "../../paxos/services/large-read.ts";
 import { KvFault, type KvFaultCode, type KvRange } from "../commands.ts";
 import { findRange, keyStateBytes, RangeMatches, splitIntoParts, WorkBudget } from "../range.ts";
 import { kvStateOf } from "../schema.ts";
-import { withValue } from "../stored.ts";
+import { kvViewOf, withValue } from "../stored.ts";
 import { unlimitedRange } from "../txn.ts";
 import { largeRangeRead } from "./long-answers.ts";
 
@@ -33,7 +33,7 @@ export const hashKvRead: LargeRead<{ readonly revision: number }, Hashed | KvFau
   *run({ view }, { revision }) {
     const state = kvStateOf(view);
     invariant(state !== null, "the etcd API reads a store that has revisions");
-    const source = { view, state };
+    const source = kvViewOf(view, state);
     const range = rangeAt(revision);
     const found = new RangeMatches(range);
     const meter = new WorkBudget(STEP_ROWS, STEP_BYTES);

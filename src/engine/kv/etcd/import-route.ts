@@ -1,28 +1,46 @@
 /**
- * The admin port's route for `cairn kv import --from-etcd` (docs/http-api.md).
+ * The admin port's routes for `cairn kv import --from-etcd`, and for a restore of keys (docs/http-api.md).
  */
+
 import { fromBase64 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import { isFinalized } from "../../paxos/cluster/finalized.ts";
 import { type KvCommand, kvCommandCodec } from "../commands.ts";
 import type { RevisionStore } from "./store.ts";
 
-function commandIn(base64: string): KvCommand {
+function commandIn(base64: string, kinds: readonly string[]): KvCommand {
   try {
     const command = kvCommandCodec.decode(fromBase64(base64) ?? new Uint8Array(0));
-    if (command.kind === "begin-import" || command.kind === "import") return command;
+    if (kinds.includes(command.kind)) return command;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
   }
   throw new EngineError("USAGE", "command is not a step of an import");
 }
 
+type StepResult = { readonly revision: number; readonly more: boolean };
+
 /** Runs one step of an import, which must be resent if `more` is set. May throw a KvFault. */
-export async function importStep(
-  store: RevisionStore,
-  base64: string,
-): Promise<{ readonly revision: number; readonly more: boolean }> {
-  const command = commandIn(base64);
+export const importStep = (store: RevisionStore, base64: string): Promise<StepResult> =>
+  runStep(store, commandIn(base64, ["begin-import", "import"]));
+
+/** Runs one command of a restore in the same way. */
+export async function restoreStep(store: RevisionStore, base64: string): Promise<StepResult> {
+  const kinds = ["restore-begin", "restore-stage", "restore-switch", "restore-drop"];
+  const command = commandIn(base64, kinds);
+  // The leader checks this too, but one of 0.9.0 would call the command malformed.
+  if (!store.view(isFinalized)) await store.catchUp();
+  if (!store.view(isFinalized))
+    throw new EngineError(
+      "USAGE",
+      "a restore of keys needs a finalized upgrade: upgrade every node, and run `cairn node finalize`",
+      { hint: "no node can go back to the previous release afterwards" },
+    );
+  return await runStep(store, command);
+}
+
+async function runStep(store: RevisionStore, command: KvCommand): Promise<StepResult> {
   await store.open();
   const result = await store.command(command);
   invariant(result.kind === "done", "a step of an import is done or fails");

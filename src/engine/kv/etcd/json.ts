@@ -92,7 +92,8 @@ export async function runEtcdJsonCall(
   const texts = isStream(name) ? objectsIn(body) : [body];
   const messages = texts.map((text) => method.fromJson(text, !isStrict));
   if (request.header("grpc-metadata-hasleader") === "true" && api.lacksLeader()) throw noLeader();
-  if (["lock", "campaign", "hashKv", "defragment"].includes(name)) request.keepWaiting?.();
+  if (["lock", "campaign", "hashKv", "defragment", "snapshot"].includes(name))
+    request.keepWaiting?.();
   const { turn } = api.deps.store.deps;
   if (body.length > LONG_BODY_BYTES) await turn();
   const credentials = {

@@ -3,6 +3,7 @@
  * their keys, and the deferred results of writes. Each list is first measured, and then encoded only as
  * the client reads, so a response of any size takes little memory.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import {
@@ -38,7 +39,8 @@ import {
 import { leasedKeys } from "../removal.ts";
 import { kvStateOf, NO_BYTES, rowKeys } from "../schema.ts";
 import { type KeySpan, keySpan, spanContains } from "../spans.ts";
-import { type KeyState, type KvView, rowSpanOf, valueAt } from "../stored.ts";
+import { STAGED_ROWS } from "../staged.ts";
+import { type KeyState, type KvView, kvViewOf, rowSpanOf, valueAt } from "../stored.ts";
 import { type KvCaller, mayAccess } from "../tokens.ts";
 import { unlimitedRange } from "../txn.ts";
 import {
@@ -134,7 +136,7 @@ function* measure<Item, Result>(
 const numberBytes = (value: number | bigint): number =>
   value === 0 || value === 0n ? 0 : 1 + varintBytes(value);
 
-const keyValueBytes = (head: KeyState): number =>
+export const keyValueBytes = (head: KeyState): number =>
   protoFieldSize(
     protoFieldSize(head.key.length) +
       (head.valueBytes === 0 ? 0 : protoFieldSize(head.valueBytes)) +
@@ -242,12 +244,12 @@ function answer<Ask extends EncodingRequest, Result>(
 ): LargeRead<Ask, Result | KvFaultCode> {
   return {
     name,
-    spansOf: (ask) => [rowsUnder(rowKeys.state), ...spansOf(ask)],
+    spansOf: (ask) => [rowsUnder(rowKeys.state), STAGED_ROWS, ...spansOf(ask)],
     *run({ view, memory }: FrozenState, ask) {
       const state = kvStateOf(view);
       invariant(state !== null, "the etcd API reads a store that has revisions");
       const answering = {
-        source: { view, state },
+        source: kvViewOf(view, state),
         encoding: ask.encoding,
         memory,
         keepableBytes: KEPT_BYTES_MAX,

@@ -96,6 +96,3 @@ async function defragment(api: EtcdService, { caller }: MaintenanceCall): Promis
 }
 
 export const MAINTENANCE_METHODS = { members, status, alarm, hashKv, defragment };
-
-export const noSnapshots = (): EtcdError =>
-  new EtcdError("unimplemented", "Cairn makes no etcd snapshots: use `cairn backup create`");

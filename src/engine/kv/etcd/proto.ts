@@ -97,6 +97,8 @@ message Alarm { uint64 memberID = 1; AlarmRequest.Type alarm = 2; }
 message AlarmResponse { Header header = 1; repeated Alarm alarms = 2; }
 message HashRequest { int64 revision = 1; }
 message HashResponse { Header header = 1; uint32 hash = 2; int64 compact_revision = 3; int64 hash_revision = 4; }
+message SnapshotResponse { Header header = 1; uint64 remaining_bytes = 2; bytes blob = 3; }
+message Lease { int64 ID = 1; int64 TTL = 2; }
 message AuthenticateRequest { string name = 1; string password = 2; }
 message AuthenticateResponse { Header header = 1; string token = 2; }
 message LockRequest { bytes name = 1; int64 lease = 2; }
@@ -122,6 +124,12 @@ const { root: answering } = protobuf.parse(MESSAGES, { keepCase: true });
 for (const type of answering.nestedArray)
   for (const field of (type as protobuf.Type).fieldsArray)
     Object.assign(field, { jsonName: field.name });
+
+/** The values in the buckets `key` and `lease` of etcd's database. */
+export const STORED_MESSAGES = {
+  keyValue: root.lookupType("KeyValue"),
+  lease: root.lookupType("Lease"),
+} as const;
 
 /** Growing a new writer's buffer costs more than encoding a small response, so one is kept. */
 let writer = protobuf.Writer.create();
@@ -257,7 +265,7 @@ export const ETCD_METHODS = {
   alarm: new EtcdMethod("Maintenance/Alarm", "AlarmRequest", "AlarmResponse", "maintenance/alarm"),
   hashKv: new EtcdMethod("Maintenance/HashKV", "HashRequest", "HashResponse", "maintenance/hashkv"),
   defragment: new EtcdMethod("Maintenance/Defragment", "Empty", "HeaderOnly", "maintenance/defragment"),
-  snapshot: new EtcdMethod("Maintenance/Snapshot", "Empty", "Empty", "maintenance/snapshot"),
+  snapshot: new EtcdMethod("Maintenance/Snapshot", "Empty", "SnapshotResponse", "maintenance/snapshot"),
   authenticate: new EtcdMethod("Auth/Authenticate", "AuthenticateRequest", "AuthenticateResponse", "auth/authenticate"),
   health: new EtcdMethod("/grpc.health.v1.Health/Check", "Empty", "HealthResponse"),
 } as const;

@@ -2,6 +2,7 @@
  * Serves the reads of the etcd API. Short responses are built on the main thread, and the others on a
  * worker thread (long-answers.ts).
  */
+
 import { keySuccessor, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -33,6 +34,7 @@ import {
 import type { EncodedResponse, Encoding } from "./pieces.ts";
 import { int64 } from "./proto.ts";
 import { etcdResponseOf } from "./responses.ts";
+import { snapshotRead } from "./snapshot.ts";
 import type { RevisionStore, WaitingClient } from "./store.ts";
 
 const REST_COUNTS_MAX = 256;
@@ -112,10 +114,15 @@ export class EtcdReads {
   async leases(caller: string, reader: ReadClient): Promise<object> {
     const { store } = this;
     const ids = await store.tryShortRead(reader.client, (meter) =>
-      store.view((view) => affordable(visibleLeaseIds(caller, view), meter)),
+      store.atNewest(({ view }) => affordable(visibleLeaseIds(caller, view), meter)),
     );
     if (ids === null) return this.long(leaseListRead, { caller }, reader);
     return { header: this.headerOf(), leases: ids.map(leaseIdMessage) };
+  }
+
+  /** Streams the newest keys and leases as a snapshot file of etcd. */
+  snapshot(reader: ReadClient): Promise<EncodedResponse> {
+    return this.long(snapshotRead, {}, reader);
   }
 
   /** Lists the keys of a lease. `times` holds the other fields of the response. */

@@ -30,7 +30,7 @@ import {
 import { isSweepDue } from "../history.ts";
 import { WorkBudget } from "../range.ts";
 import { KV_FORMAT, type KvState, kvStateOf, rowKeys } from "../schema.ts";
-import { type KvView, versionOfRevision } from "../stored.ts";
+import { type KvView, kvViewOf, versionOfRevision } from "../stored.ts";
 import { type KvCaller, matchesToken, type StoredToken, tokenOf } from "../tokens.ts";
 import { Watches } from "../watches.ts";
 import { EncodedResponse } from "./pieces.ts";
@@ -274,6 +274,7 @@ export class RevisionStore {
       removal === null
         ? null
         : this.command({ kind: "finish", revision: removal.revision }).catch(unlessFault),
+      state.restore === null ? null : this.command({ kind: "restore-step" }),
       state.leaseCount > 0 && !keepsLeases ? this.command({ kind: "expire" }) : null,
       isSweepDue(state, keepBytes) ? this.command({ kind: "sweep", keepBytes }) : null,
     ]);
@@ -311,7 +312,7 @@ export class RevisionStore {
     return this.deps.chosen((view, version) => {
       const state = this.stateAt(view, version);
       if (state === null) throw new EngineError("NOT_READY", "this node has no revisions yet");
-      return work({ view, state });
+      return work(kvViewOf(view, state));
     });
   }
 

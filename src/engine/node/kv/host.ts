@@ -261,8 +261,8 @@ export class EtcdHost {
         if (closed.signal.aborted || !replica.hasQuorum()) continue;
         const state = store.state();
         const url = etcdUrlOf(node) ?? ""; // the member may have got a new address
-        // Leases expire without a write, and watches read without one.
-        if (!state?.leaseCount && store.watches.count === 0) kind = "upkeep";
+        // Leases expire and restores are abandoned without a write, and watches read without one.
+        if (!state?.leaseCount && !state?.restore && store.watches.count === 0) kind = "upkeep";
         if (state === null) continue;
         await store.keepWatched();
         if (replica.facts().isSettledLeader)

@@ -19,6 +19,7 @@ const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
   hash: () => import("../../kv/etcd/hash.ts"),
   kv: () => import("../../kv/api/list.ts"),
   s3: () => import("../../s3/api/buckets/list.ts"),
+  snapshot: () => import("../../kv/etcd/snapshot.ts"),
   tokens: () => import("../../kv/etcd/token-routes.ts"),
 };
 

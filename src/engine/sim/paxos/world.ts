@@ -19,7 +19,7 @@ import { invariant } from "../../base/invariant.ts";
 import { sha256 } from "../../base/sha256.ts";
 import type { DataFolder } from "../../host/disks.ts";
 import { kvStateOf as revisionsIn } from "../../kv/schema.ts";
-import type { KvView } from "../../kv/stored.ts";
+import { type KvView, kvViewOf } from "../../kv/stored.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { EXPIRY_TIMER } from "../../paxos/clients.ts";
 import { allMembers, type ClusterMap, type PaxosMember } from "../../paxos/cluster/cluster-map.ts";
@@ -320,7 +320,7 @@ export class PaxosCluster {
     if (paxos === null || this.isCopying(id)) return null;
     const view = viewAt({ state: paxos, snap: this.snapOf(id) }, paxos.last);
     const state = revisionsIn(view);
-    return state === null ? null : { view, state };
+    return state === null ? null : kvViewOf(view, state);
   }
 
   isUp(id: NodeId): boolean {

@@ -27,7 +27,7 @@ import { ALIVE, healthAnswer } from "../../../http/health.ts";
 import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../../http/metrics.ts";
 import { type HttpAnswer, type HttpHandler, jsonAnswer } from "../../../http/types.ts";
 import { type CallReplica, handleKvRequest, KV_PATH } from "../../../kv/api/routes.ts";
-import { importStep } from "../../../kv/etcd/import-route.ts";
+import { importStep, restoreStep } from "../../../kv/etcd/import-route.ts";
 import {
   createToken,
   listTokens,
@@ -189,6 +189,8 @@ export function adminView(parts: DaemonState): AdminView {
           .then(logToken(finish ? "old secret ended" : "rotated")),
       "POST /store/import": ({ body }) =>
         parts.requireServices().etcd.forAdmin(({ store }) => importStep(store, body.command)),
+      "POST /store/restore": ({ body }) =>
+        parts.requireServices().etcd.forAdmin(({ store }) => restoreStep(store, body.command)),
       "POST /tokens/revoke": ({ body }) =>
         parts
           .requireServices()

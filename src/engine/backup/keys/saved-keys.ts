@@ -1,0 +1,90 @@
+/**
+ * The keys of one prefix as a backup or a snapshot has them, and how they differ from the cluster's.
+ */
+import { concatBytes, equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { sha256 } from "../../base/sha256.ts";
+import type { KeyValuePair } from "../../client/store-rows.ts";
+import { keyText } from "../../kv/api/line.ts";
+import type { KvEntry, SavedLease } from "../../kv/commands.ts";
+import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
+import type { ReportBytes } from "../progress.ts";
+import { ScratchHashTable, ScratchSpace } from "../repository/scratch.ts";
+
+export type SavedKeys = {
+  /** The newest revision of the store that was saved. */
+  readonly revision: number;
+  readonly prefix: Uint8Array;
+  /** Yields each key with that prefix once, in any order. */
+  entries(): Iterable<KvEntry>;
+  valueFor(key: Uint8Array): Uint8Array | null;
+  /** Returns a lease. One that had ended has no time to live, so its keys expire at once. */
+  leaseOf(id: bigint): SavedLease;
+  /** Yields the IDs of all leases, also of those without such a key. */
+  leaseIds(): Iterable<bigint>;
+};
+
+/** Saved keys, and the prefix that takes the place of theirs. */
+export type KeysRestore = { readonly saved: SavedKeys; readonly target: Uint8Array };
+
+export const DIGEST_BYTES = 16;
+/** What stands for a key in a `ScratchHashTable`. */
+export const digestOf = (key: Uint8Array): Uint8Array => sha256(key).subarray(0, DIGEST_BYTES);
+
+/** Yields the keys under the names that they get. Throws if the store cannot hold one. */
+export function* restoredEntries({ saved, target }: KeysRestore): Generator<KvEntry> {
+  const isSame = equalBytes(saved.prefix, target);
+  for (const entry of saved.entries()) {
+    const key = isSame ? entry.key : concatBytes(target, entry.key.subarray(saved.prefix.length));
+    if (key.length === 0)
+      throw new EngineError("BAD_OPTION", `the key ${keyText(entry.key)} would get an empty name`);
+    if (key.length > KV_KEY_BYTES_MAX || entry.value.length > ETCD_VALUE_BYTES_MAX)
+      throw new EngineError(
+        "INPUT_TOO_LARGE",
+        `the key ${keyText(key.subarray(0, 100))} has ${key.length} bytes and a value of ${entry.value.length}: at most ${KV_KEY_BYTES_MAX} and ${ETCD_VALUE_BYTES_MAX}`,
+      );
+    yield isSame ? entry : { ...entry, key };
+  }
+}
+
+const EXAMPLES_MAX = 5;
+
+/** The number of keys that meet one fate, and the first few of them. */
+export class KeyTally {
+  count = 0;
+  readonly examples: Uint8Array[] = [];
+
+  add(key: Uint8Array): void {
+    if (++this.count <= EXAMPLES_MAX) this.examples.push(new Uint8Array(key));
+  }
+}
+
+export type KeysPlan = Readonly<Record<"added" | "changed" | "deleted" | "unchanged", KeyTally>>;
+
+/** Compares the saved keys with those that the cluster has under the target prefix. */
+export async function planKeys(
+  restore: KeysRestore,
+  live: AsyncIterable<readonly KeyValuePair[]>,
+  advance: ReportBytes,
+): Promise<KeysPlan> {
+  const { saved, target } = restore;
+  const plan = {
+    added: new KeyTally(),
+    changed: new KeyTally(),
+    deleted: new KeyTally(),
+    unchanged: new KeyTally(),
+  };
+  const kept = new ScratchHashTable(DIGEST_BYTES, new ScratchSpace());
+  for await (const pairs of live)
+    for (const { key, value } of pairs) {
+      const old = saved.valueFor(concatBytes(saved.prefix, key.subarray(target.length)));
+      if (old !== null) kept.add(digestOf(key));
+      plan[old === null ? "deleted" : equalBytes(old, value) ? "unchanged" : "changed"].add(key);
+      advance(key.length + value.length);
+    }
+  for (const { key, value } of restoredEntries(restore)) {
+    if (kept.entries.count === 0 || kept.find(digestOf(key)) < 0) plan.added.add(key);
+    advance(key.length + value.length);
+  }
+  return plan;
+}
