@@ -21,6 +21,7 @@ import { foundingMutants } from "./table/founding.ts";
 import { guardMutants } from "./table/guards.ts";
 import { healthMutants } from "./table/health.ts";
 import { holderMutants } from "./table/holders.ts";
+import { keyRestoreMutants } from "./table/key-restores.ts";
 import { kvMutants } from "./table/kv.ts";
 import { laneMutants } from "./table/lanes.ts";
 import { mergeMutants } from "./table/merge.ts";
@@ -97,6 +98,7 @@ export const mutants: readonly Mutant[] = [
   ...copierMutants,
   ...nodeMutants,
   ...kvMutants,
+  ...keyRestoreMutants,
   ...laneMutants,
   ...diskMutants,
   ...zoneMutants,

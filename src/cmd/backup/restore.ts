@@ -408,24 +408,28 @@ async function restoreOne(ctx: Restoring, { kind, name }: Part): Promise<void> {
   };
   await using repository = await openToRestore(target, request.passphrase);
   const backup = await repository.openBackup(request.number);
-  if (kind === "kv") {
-    const { readBackupKeys } = await import("../../engine/backup/keys/backup-keys.ts");
-    const { restoreKeys } = await import("../kv/restore-keys.ts");
-    return await restoreKeys(ctx, into.cluster, {
-      prefix: name,
-      // The new prefix may be written like the old one.
-      as: ctx.options.as?.replace(/^kv:/, ""),
-      source: `backup ${backup.number}, of ${backup.manifest.time.slice(0, 19)}Z`,
-      facts: { backup: backup.number },
-      read: (prefix, advance) => readBackupKeys(backup, prefix, advance),
-    });
-  }
   const { savedContents } = await import("../../engine/backup/rows.ts");
   const { damageOrRethrow } = await import("../../engine/backup/repository/repository.ts");
   // Damage to the store's saved rows is ignored here, since a volume can be restored without them.
   const contents = await savedContents(backup.blobs, backup.manifest).catch(
     (error: unknown) => void damageOrRethrow(error),
   );
+  if (kind === "kv") {
+    const { readBackupKeys } = await import("../../engine/backup/keys/backup-keys.ts");
+    const { restoreKeys } = await import("../kv/restore-keys.ts");
+    if (contents?.unfinished.imports.length)
+      ctx.logLine(
+        `warning: backup ${backup.number} was made during an import, so it may lack keys`,
+      );
+    return await restoreKeys(ctx, into.cluster, {
+      prefix: name,
+      // The new prefix may be written like the old one.
+      as: ctx.options.as?.replace(/^kv:/, ""),
+      source: `backup ${backup.number} (${backup.manifest.time.slice(0, 19)}Z)`,
+      facts: { backup: backup.number },
+      read: (prefix, advance) => readBackupKeys(backup, prefix, advance),
+    });
+  }
   const [whole = name] = name.split("/");
   if (contents?.unfinished[kind === "volume" ? "volumes" : "buckets"].includes(whole))
     throw new EngineError(

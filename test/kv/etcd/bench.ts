@@ -14,7 +14,7 @@ import { visibleLeaseIds as leasesIn } from "../../../src/engine/kv/leases.ts";
 import { findRange, WorkBudget, withValues } from "../../../src/engine/kv/range.ts";
 import { KV_FORMAT, kvStateOf, NO_BYTES, REVISIONS_FORMAT } from "../../../src/engine/kv/schema.ts";
 import { revisionedKvService } from "../../../src/engine/kv/service.ts";
-import type { KvView } from "../../../src/engine/kv/stored.ts";
+import { type KvView, kvViewOf } from "../../../src/engine/kv/stored.ts";
 import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
 import { initialMap, putMap } from "../../../src/engine/paxos/cluster/cluster-map.ts";
 import { FINALIZE_OPS } from "../../../src/engine/paxos/cluster/finalized.ts";
@@ -24,7 +24,11 @@ import {
   type RowSpan,
   unappliedIn,
 } from "../../../src/engine/paxos/services/large-read.ts";
-import { addToOverlay, emptyOverlay } from "../../../src/engine/paxos/services/overlay.ts";
+import {
+  addToOverlay,
+  emptyOverlay,
+  overlayOps,
+} from "../../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../../src/engine/paxos/services/view.ts";
 import { encodeBatch } from "../../../src/engine/store/batch.ts";
@@ -103,7 +107,7 @@ export class Bench {
   }
 
   get source(): KvView {
-    return { view: this.view, state: kvStateOf(this.view)! };
+    return kvViewOf(this.view, kvStateOf(this.view)!);
   }
 
   upgraded(format = KV_FORMAT): this {
@@ -156,6 +160,13 @@ export class Bench {
     return Array.from(rows, ({ key }) => Buffer.from(key.subarray(prefix.length)).toString());
   }
 
+  /** Lets `freeze` see the rows that a test has put into `layer` by itself. */
+  refrozen(): this {
+    this.unapplied.length = 0;
+    this.stored = applyBatch(emptyTree, overlayOps(this.layer), this.version);
+    return this;
+  }
+
   /** The store has all versions but the last few, as a node's does. */
   freeze(spans: readonly RowSpan[]): FrozenState {
     for (const { version, ops } of this.unapplied.splice(
@@ -200,4 +211,4 @@ export function listed(bench: Bench, revision = 0): string[] {
 }
 
 export const leasesOf = (bench: Bench, caller: string): bigint[] =>
-  [...leasesIn(caller, bench.view)].filter((id) => id !== null);
+  [...leasesIn(caller, bench.source.view)].filter((id) => id !== null);

@@ -17,12 +17,15 @@ etcdctl elect E first > elected & leader=$!
 until grep -q first elected; do sleep 0.1; done; kill $leader; wait $leader || true
 etcdctl del b; etcdctl compact 3; etcdctl get a --rev 2 2>&1 | tail -1
 etcdctl member list | wc -l; etcdctl endpoint status | grep -c ', true, false,'; etcdctl endpoint health 2>&1 | grep -c 'is healthy'
+etcdctl put saved old > /dev/null
 etcdctl endpoint hashkv | cut -d' ' -f2 | uniq -c | awk '{ print $1 }'; etcdctl defrag --command-timeout 2m | grep -c Finished; etcdctl alarm disarm
-ETCDCTL_ENDPOINTS=\${ETCDCTL_ENDPOINTS%%,*} etcdctl snapshot save file 2>&1 | grep -o -m1 'cairn backup'
+ETCDCTL_ENDPOINTS=\${ETCDCTL_ENDPOINTS%%,*} etcdctl snapshot save file > /dev/null
+etcdctl snapshot status file | wc -l; etcdctl snapshot restore file --data-dir restored; ls restored
+etcdctl put saved new > /dev/null; cairn kv import --from-snapshot file --yes > /dev/null; cairn kv get saved; echo
 `;
 
 test.skipIf(Bun.which("etcdctl") === null)(
-  "etcdctl reads, writes, watches, locks and elects (needs etcdctl)",
+  "etcdctl reads, writes, watches, locks, elects and saves a snapshot (needs etcdctl)",
   async () => {
     await using folder = await emptyFolder();
     await Bun.write(`${folder.path}/script`, SCRIPT);
@@ -43,7 +46,7 @@ test.skipIf(Bun.which("etcdctl") === null)(
       ],
       ...["alone", "alone", "alone", "1", "compacted revision 3"],
       ...["Error: etcdserver: mvcc: required revision has been compacted", "3", "1", "3"],
-      ...["3", "3", "cairn backup", ""],
+      ...["3", "3", "1", "member", "old", ""],
     ]);
   },
   90_000,

@@ -6,8 +6,11 @@ import { runDifferential } from "./differential-run.ts";
 import { runHistory } from "./history-run.ts";
 import { runKubernetes } from "./kubernetes-run.ts";
 import { runPatroni } from "./patroni-run.ts";
+import { runRestoreSeeds } from "./restore-seeds.ts";
+import { runRollback } from "./rollback-run.ts";
 import { runRevisionSeeds } from "./seed-run.ts";
 import { runLists, runSizes } from "./sizes-run.ts";
+import { runSnapshots } from "./snapshot-run.ts";
 import { runBesideEarlier, runBesideEtcd } from "./speed-run.ts";
 import { runVault } from "./vault-run.ts";
 
@@ -39,6 +42,27 @@ export const etcdExperiments = (
       besideEtcd((peer) =>
         runKubernetes(program, join(dirname(peer), "etcd"), Number(pods ?? 10_000)),
       ),
+  },
+  {
+    name: "etcd-rollback",
+    description:
+      "a deleted namespace returns under kube-apiserver and kube-controller-manager; wants qemu-io (etcd-rollback [DIRECTORY-OF-BOTH])",
+    run: ([programs]) => runRollback(programs ?? dirname(Bun.which("kube-apiserver") ?? "")),
+  },
+  {
+    name: "etcd-snapshots",
+    description:
+      "a seeded store goes from etcd to Cairn and back; each directory has one release's etcd and etcdutl (etcd-snapshots [DIRECTORY…])",
+    run: (all) => runSnapshots(all.length > 0 ? all : [dirname(Bun.which("etcd") ?? "")]),
+  },
+  {
+    name: "restore-seeds",
+    description:
+      "200 seeds of restores of keys through simulated faults and store syncs (restore-seeds [N|A..B])",
+    async run([seeds = "200"]) {
+      const [last = 0, first] = seeds.split("..").map(Number).reverse();
+      return runRestoreSeeds(last, first);
+    },
   },
   {
     name: "etcd-vault",

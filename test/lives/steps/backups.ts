@@ -7,6 +7,7 @@ import { checkHealing } from "../promises/health.ts";
 import { noteBucket } from "./buckets.ts";
 import { COPIES, startCopies } from "./second-site.ts";
 import { noteSettingsAnew } from "./settings.ts";
+import { rollBack } from "./store.ts";
 
 const REPOSITORY = "backups";
 
@@ -149,6 +150,20 @@ export const backupSteps: readonly Step[] = [
         )
       )
         life.notes.images.set(target, image);
+    },
+  },
+  {
+    name: "roll keys back",
+    commands: ["backup restore"],
+    run(life, dice) {
+      const { number, notes: saved } = pickBackup(life, dice);
+      needs(saved.keys.size > 0);
+      return rollBack(
+        life,
+        dice,
+        saved.keys,
+        `backup restore ${REPOSITORY} --backup ${number} --only kv:`,
+      );
     },
   },
   {

@@ -2,7 +2,9 @@
 import { readFileSync } from "node:fs";
 import { type Dice, needs } from "../dice.ts";
 import type { Life, Step } from "../life.ts";
+import type { Notes } from "../notes.ts";
 import { KEY_PREFIXES } from "../promises/access.ts";
+import { isRefused } from "../shell.ts";
 import { pickPrincipal } from "./identities.ts";
 
 const pickKey = (dice: Dice, question = "key"): string =>
@@ -19,6 +21,31 @@ async function write(
   for (const [key, value] of Object.entries(values))
     keys.set(key, isDone ? [value] : [...(keys.get(key) ?? [null]), value]);
 }
+
+/** Runs a line that replaces the keys of a prefix by saved ones. `words` ends where the prefix belongs. */
+export async function rollBack(
+  life: Life,
+  dice: Dice,
+  saved: Notes["keys"],
+  words: string,
+): Promise<void> {
+  const from = dice.pick("prefix", ["", ...KEY_PREFIXES]);
+  const to = from !== "" && dice.chance("copy", 0.3) ? "drill/" : from;
+  const ran = await life.cairn(`${words}'${from}'${to === from ? "" : ` --as ${to}`} --yes`);
+  if (isRefused(ran)) return;
+  const { keys } = life.notes;
+  const names = [...saved.keys()].filter((key) => key.startsWith(from));
+  for (const key of new Set([
+    ...keys.keys(),
+    ...names.map((name) => to + name.slice(from.length)),
+  ])) {
+    if (!key.startsWith(to)) continue;
+    const restored = saved.get(from + key.slice(to.length)) ?? [null];
+    keys.set(key, ran.status === 0 ? restored : [...(keys.get(key) ?? [null]), ...restored]);
+  }
+}
+
+const noSnapshots = (): { readonly file: string; readonly keys: Notes["keys"] }[] => [];
 
 /** Runs a line that prints a token, which is a further credential of that name. */
 async function noteToken(life: Life, dice: Dice, name: string, words: string): Promise<boolean> {
@@ -69,6 +96,27 @@ export const storeSteps: readonly Step[] = [
         { [key]: value },
         `<<< '${JSON.stringify({ key, value })}'`,
       );
+    },
+  },
+  {
+    name: "save a snapshot of the keys",
+    prepares: true,
+    commands: [],
+    async run(life, dice) {
+      const file = dice.name("snapshot-");
+      // This is the stream that `etcdctl snapshot save` gets, in its JSON form.
+      const request = `curl -fksS -d '{}' -H "Authorization: Bearer $CAIRN_TOKEN" ${life.east.url("admin")}/v3/maintenance/snapshot`;
+      const line = `(set -o pipefail; ${request} | jq -r .result.blob | base64 -d > ${file})`;
+      if ((await life.shell.run(line)).status === 0)
+        life.state(noSnapshots).push({ file, keys: new Map(life.notes.keys) });
+    },
+  },
+  {
+    name: "import a snapshot of the keys",
+    commands: ["kv import"],
+    run(life, dice) {
+      const { file, keys } = dice.pick("snapshot", life.state(noSnapshots), (each) => each.file);
+      return rollBack(life, dice, keys, `kv import --from-snapshot ${file} --prefix `);
     },
   },
   {
