@@ -10,14 +10,7 @@ import { BoltReader } from "../../src/engine/backup/keys/bolt-reader.ts";
 import { planKeys, restoredEntries } from "../../src/engine/backup/keys/saved-keys.ts";
 import { type SendRestore, sendKeys } from "../../src/engine/backup/keys/send-keys.ts";
 import { readSnapshotKeys } from "../../src/engine/backup/keys/snapshot-keys.ts";
-import {
-  compareBytes,
-  concatBytes,
-  dataViewOf,
-  fromUtf8,
-  joinBytes,
-  utf8,
-} from "../../src/engine/base/bytes.ts";
+import { concatBytes, dataViewOf, fromUtf8, joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { sha256 } from "../../src/engine/base/sha256.ts";
 import { META, writeBolt } from "../../src/engine/kv/etcd/bolt.ts";
@@ -50,8 +43,8 @@ test.each(["3.4", "3.5", "3.6", "3.7"])(
   (name) => {
     const served = JSON.parse(fromUtf8(fixture("served.json")));
     const saved = keysInSnapshot(fixture(`${name}.db`));
-    const entries = [...saved.entries()].sort((a, b) => compareBytes(a.key, b.key));
-    const kvs = entries.map((entry) => keyValueOf(entry, saved.valueFor(entry.key)!));
+    const entries = [...saved.entries()];
+    const kvs = entries.map((entry) => keyValueOf(entry, entry.value));
     expect((ETCD_METHODS.range.toJson({ kvs }) as Json)["kvs"]).toEqual(served.kvs);
     expect(
       Array.from(saved.leaseIds(), (id) => `${id} ${saved.leaseOf(id).ttlSeconds}`).sort(),
@@ -74,9 +67,10 @@ test("a snapshot has the keys in the order of their revisions, ends at the store
   const file = snapshotOf(bench, 500);
   expect(Buffer.from(file).toString("latin1")).not.toMatch(/its-name|hhhh|former|kv\//);
   const saved = keysInSnapshot(file);
-  expect(Array.from(saved.entries(), textOf).sort()).toEqual(listed(bench).sort());
-  const last = [...new BoltReader(fileOf(file)).bucket("key")!].at(-1)!;
-  expect(Number(dataViewOf(last.key).getBigUint64(0))).toBe(bench.source.state.revision);
+  expect(Array.from(saved.entries(), textOf)).toEqual(listed(bench));
+  const items = new BoltReader(fileOf(file)).bucket("key")!;
+  const revisions = Array.from(items, ({ key }) => Number(dataViewOf(key).getBigUint64(0)));
+  expect([revisions.length, revisions.at(-1)]).toEqual([30, bench.source.state.revision]);
   expect([...keysInSnapshot(snapshotOf(new Bench().upgraded())).entries()]).toEqual([]);
 });
 
@@ -174,7 +168,7 @@ test("the plan compares values under the new prefix, and refuses a key that gets
   const restore = { saved, target: utf8("x") };
   const live = async function* () {
     yield [
-      { key: utf8("x"), value: saved.valueFor(utf8("k/2"))! },
+      { key: utf8("x"), value: [...saved.entries()][0]!.value },
       { key: utf8("x0"), value: utf8("other") },
       { key: utf8("xy"), value: utf8("") },
     ];

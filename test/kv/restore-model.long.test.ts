@@ -290,5 +290,5 @@ test("every reader sees the keys from before a restore or from after it", async 
 }, 600_000);
 
 test("no node shows a mix of two restores, through simulated faults", () => {
-  expect(runRestoreSeeds(3)).toMatchObject({ isOk: true });
+  expect(runRestoreSeeds(2)).toMatchObject({ isOk: true });
 }, 120_000);

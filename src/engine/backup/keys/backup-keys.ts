@@ -13,7 +13,7 @@ import {
   rowKeys,
 } from "../../kv/schema.ts";
 import { stagedKey, startsWith } from "../../kv/staged.ts";
-import { currentKeyState, decodeKeyState, kvViewOf, withValue } from "../../kv/stored.ts";
+import { decodeKeyState, kvViewOf, withValue } from "../../kv/stored.ts";
 import { userKeyOf } from "../../paxos/services/kv.ts";
 import type { View, ViewValue } from "../../paxos/services/view.ts";
 import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
@@ -91,10 +91,6 @@ export async function keysInRows(
     *entries() {
       for (const row of view.range(heads, prefixEnd(heads)))
         yield withValue(source, decodeKeyState(source, userKeyOf(row.key), row));
-    },
-    valueFor(key) {
-      const head = currentKeyState(source, key);
-      return head && withValue(source, head).value;
     },
     leaseOf(id) {
       const row = view.get(rowKeys.lease(id));

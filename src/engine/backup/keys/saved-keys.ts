@@ -1,23 +1,20 @@
 /**
  * The keys of one prefix as a backup or a snapshot has them, and how they differ from the cluster's.
  */
-import { concatBytes, equalBytes } from "../../base/bytes.ts";
+import { compareBytes, concatBytes, equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { sha256 } from "../../base/sha256.ts";
 import type { KeyValuePair } from "../../client/store-rows.ts";
 import { keyText } from "../../kv/api/line.ts";
 import type { KvEntry, SavedLease } from "../../kv/commands.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import type { ReportBytes } from "../progress.ts";
-import { ScratchHashTable, ScratchSpace } from "../repository/scratch.ts";
 
 export type SavedKeys = {
   /** The newest revision of the store that was saved. */
   readonly revision: number;
   readonly prefix: Uint8Array;
-  /** Yields each key with that prefix once, in any order. */
+  /** Yields each key with that prefix once, in key order. */
   entries(): Iterable<KvEntry>;
-  valueFor(key: Uint8Array): Uint8Array | null;
   /** Returns a lease. One that had ended has no time to live, so its keys expire at once. */
   leaseOf(id: bigint): SavedLease;
   /** Yields the IDs of all leases, also of those without such a key. */
@@ -27,12 +24,8 @@ export type SavedKeys = {
 /** Saved keys, and the prefix that takes the place of theirs. */
 export type KeysRestore = { readonly saved: SavedKeys; readonly target: Uint8Array };
 
-export const DIGEST_BYTES = 16;
-/** What stands for a key in a `ScratchHashTable`. */
-export const digestOf = (key: Uint8Array): Uint8Array => sha256(key).subarray(0, DIGEST_BYTES);
-
 /** Yields the keys under the names that they get. Throws if the store cannot hold one. */
-export function* restoredEntries({ saved, target }: KeysRestore): Generator<KvEntry> {
+export function* restoredEntries({ saved, target }: KeysRestore): Generator<KvEntry, undefined> {
   const isSame = equalBytes(saved.prefix, target);
   for (const entry of saved.entries()) {
     const key = isSame ? entry.key : concatBytes(target, entry.key.subarray(saved.prefix.length));
@@ -61,30 +54,32 @@ export class KeyTally {
 
 export type KeysPlan = Readonly<Record<"added" | "changed" | "deleted" | "unchanged", KeyTally>>;
 
-/** Compares the saved keys with those that the cluster has under the target prefix. */
+/** Compares the saved keys with those that the cluster has under the target prefix, in key order. */
 export async function planKeys(
   restore: KeysRestore,
   live: AsyncIterable<readonly KeyValuePair[]>,
   advance: ReportBytes,
 ): Promise<KeysPlan> {
-  const { saved, target } = restore;
   const plan = {
     added: new KeyTally(),
     changed: new KeyTally(),
     deleted: new KeyTally(),
     unchanged: new KeyTally(),
   };
-  const kept = new ScratchHashTable(DIGEST_BYTES, new ScratchSpace());
+  const entries = restoredEntries(restore);
+  let next = entries.next().value;
+  const pass = (entry: KvEntry, tally: KeyTally): KvEntry | undefined => {
+    tally.add(entry.key);
+    advance(entry.key.length + entry.value.length);
+    return entries.next().value;
+  };
   for await (const pairs of live)
     for (const { key, value } of pairs) {
-      const old = saved.valueFor(concatBytes(saved.prefix, key.subarray(target.length)));
-      if (old !== null) kept.add(digestOf(key));
-      plan[old === null ? "deleted" : equalBytes(old, value) ? "unchanged" : "changed"].add(key);
-      advance(key.length + value.length);
+      while (next !== undefined && compareBytes(next.key, key) < 0) next = pass(next, plan.added);
+      if (next === undefined || !equalBytes(next.key, key)) plan.deleted.add(key);
+      else next = pass(next, equalBytes(next.value, value) ? plan.unchanged : plan.changed);
+      advance(0, key.length + value.length);
     }
-  for (const { key, value } of restoredEntries(restore)) {
-    if (kept.entries.count === 0 || kept.find(digestOf(key)) < 0) plan.added.add(key);
-    advance(key.length + value.length);
-  }
+  while (next !== undefined) next = pass(next, plan.added);
   return plan;
 }

@@ -1,18 +1,10 @@
 /**
  * Reads the keys and leases of a file that `etcdctl snapshot save` wrote (docs/design/etcd-snapshots.md).
- * The file has the history of each key, so an index in scratch space finds the newest entry of each.
+ * The file has the history of each key, so an index finds the newest entry of each.
  */
 import { closeSync, fstatSync, openSync, readSync } from "node:fs";
 import type protobuf from "protobufjs";
-import {
-  dataViewOf,
-  equalBytes,
-  lenientText,
-  readU32be,
-  readU64be,
-  writeU32be,
-  writeU64be,
-} from "../../base/bytes.ts";
+import { dataViewOf, equalBytes, lenientText, readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { KvEntry } from "../../kv/commands.ts";
 import { META } from "../../kv/etcd/bolt.ts";
@@ -24,16 +16,14 @@ import { LEASE_COUNT_MAX } from "../../kv/leases.ts";
 import { startsWith } from "../../kv/staged.ts";
 import { TTL_SECONDS_MAX } from "../../wire/paxos-messages.ts";
 import type { ReportBytes } from "../progress.ts";
-import { ScratchHashTable, ScratchSpace } from "../repository/scratch.ts";
 import { type BoltFile, BoltReader, beginsAsBolt, type FoundItem } from "./bolt-reader.ts";
-import { DIGEST_BYTES, digestOf, type SavedKeys } from "./saved-keys.ts";
+import { KeyIndex } from "./key-index.ts";
+import type { SavedKeys } from "./saved-keys.ts";
 
 const HASH_BYTES = 32;
 /** A database's size is a multiple of this, which is how etcd tells whether a hash follows it. */
 const SECTOR_BYTES = 512;
 const HASHED_BYTES = 1_024 * 1_024;
-/** An entry of the index: a key's digest, and the offset and length of its newest item, or 0 if that is a tombstone. */
-const [OFFSET_AT, LENGTH_AT, ENTRY_BYTES] = [DIGEST_BYTES, DIGEST_BYTES + 8, DIGEST_BYTES + 12];
 const TOMBSTONE = "t".charCodeAt(0);
 
 export function openSnapshotFile(path: string): BoltFile & Disposable {
@@ -55,7 +45,7 @@ export function openSnapshotFile(path: string): BoltFile & Disposable {
     bytes: stats.size,
     damaged,
     read(at, length) {
-      const bytes = Buffer.allocUnsafeSlow(length);
+      const bytes = Buffer.allocUnsafe(length);
       if (readSync(fd, bytes, 0, length, at) < length) throw damaged("it has shrunk meanwhile");
       return bytes;
     },
@@ -141,44 +131,24 @@ export function readSnapshotKeys(
     if (/^(finished|scheduled)CompactRev$/.test(lenientText(key.subarray(0, 32))))
       revision = Math.max(revision, revisionIn(file, value));
   const times = leaseTimesIn(file, bucket("lease"));
-  const index = new ScratchHashTable(ENTRY_BYTES, new ScratchSpace());
-  const slotOf = (digest: Uint8Array): Uint8Array | null => {
-    const at = index.find(digest);
-    return at < 0 ? null : index.entries.at(at);
-  };
-  // `etcdutl snapshot restore --bump-revision` leaves an entry without a key.
-  const isWanted = ({ key }: KvEntry): boolean => key.length > 0 && startsWith(key, prefix);
+  const index = new KeyIndex();
   for (const item of bucket("key")) {
     const [own, entry] = [revisionIn(file, item.key), entryIn(file, item.value)];
     revision = Math.max(revision, own);
     advance(0, item.value.length);
-    if (!isWanted(entry)) continue;
+    // `etcdutl snapshot restore --bump-revision` leaves an entry without a key.
+    if (entry.key.length === 0 || !startsWith(entry.key, prefix)) continue;
     const isDelete = item.key.length > REVISION_BYTES;
     const { createRevision, modRevision, version } = entry;
     const isPossible = modRevision === own && createRevision > 0 && createRevision <= own;
     if (!isDelete && !(isPossible && version > 0 && Number.isSafeInteger(version)))
       throw file.damaged(`a key of revision ${own} has impossible revisions`);
-    const digest = digestOf(entry.key);
-    const slot = slotOf(digest) ?? index.add(digest);
-    writeU64be(slot, OFFSET_AT, isDelete ? 0 : item.valueAt);
-    writeU32be(slot, LENGTH_AT, item.value.length);
+    index.add(entry.key, { at: isDelete ? 0 : item.valueAt, length: item.value.length });
   }
   return {
     revision,
     prefix,
-    *entries() {
-      for (const { value, valueAt } of bucket("key")) {
-        const entry = entryIn(file, value);
-        const slot = isWanted(entry) ? slotOf(digestOf(entry.key)) : null;
-        if (slot !== null && readU64be(slot, OFFSET_AT) === valueAt) yield entry;
-        else advance(0, value.length);
-      }
-    },
-    valueFor(key) {
-      const slot = slotOf(digestOf(key));
-      const at = slot && readU64be(slot, OFFSET_AT);
-      return slot && at ? entryIn(file, file.read(at, readU32be(slot, LENGTH_AT))).value : null;
-    },
+    entries: () => index.current().map(({ at, length }) => entryIn(file, file.read(at, length))),
     leaseOf: (id) => ({ id, ttlSeconds: times.get(id) ?? 0, owner: "", isOfKey: false }),
     leaseIds: () => times.keys(),
   };
