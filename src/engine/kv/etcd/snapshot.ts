@@ -167,7 +167,7 @@ type SnapshotAsk = {
 function* messageOf(message: object, encoding: Encoding): ReadSteps<void> {
   const bytes = ETCD_METHODS.snapshot.encodeIn(message, encoding);
   const pieces = encoding === "json" ? [utf8('{"result":'), bytes, utf8("}")] : [bytes];
-  yield* frameResponse(pieces, encoding);
+  yield concatBytes(...frameResponse(pieces, encoding));
 }
 
 export const snapshotRead: LargeRead<SnapshotAsk, KvFaultCode | null> = {
