@@ -70,11 +70,12 @@ test("a command that follows the switch in its proposal sees the restored keys",
   const bench = ready();
   for (const command of [put("a/1"), beginRestore(1n, "a/"), stageEntries(1n, [savedEntry("a/2")])])
     bench.run(command);
-  const ifAbsent = { ...plainPut("a/2", "mine"), ifNoneMatch: true };
+  const ifAbsent = { ...plainPut("a/1", "mine"), ifNoneMatch: true };
   const [, answer] = bench.propose(kvRequestOf(switchOf(1n, 1)), ifAbsent);
-  expect(answer ?? bench.propose(ifAbsent)[0]).toMatchObject({ kind: "kv.conflict" });
+  finishRestore(bench);
+  expect(answer ?? bench.propose(ifAbsent)[0]).toMatchObject({ kind: "kv.written" });
   const read = { kind: "range", ...unlimitedRange(span("a/", "a0")) } as const;
-  expect(resultOf(bench.propose(kvRequestOf(read))[0])).toMatchObject({ count: 1 });
+  expect(resultOf(bench.propose(kvRequestOf(read))[0])).toMatchObject({ count: 2 });
 });
 
 test("a later restore takes over from one that only stages, and inherits none of its keys", () => {
@@ -127,6 +128,7 @@ test("the switch waits for a wide delete, which then takes no restored key", () 
   ])
     bench.run(command);
   insist(bench, switchOf(1n, 1));
+  expect(listed(bench)).toEqual(["k999=saved 2 3 2"]);
   bench.finishRemoval();
   finishRestore(bench);
   expect(listed(bench)).toEqual(["k999=saved 2 3 2"]);
@@ -160,13 +162,20 @@ test("the largest values are moved, replaced and deleted within the size of a ve
   const large = (key: string) => savedEntry(key, "x".repeat(3 * 1_024 * 1_024));
   bench.run(beginRestore(1n, "a/"));
   for (const key of ["a/1", "a/2", "a/3"]) bench.run(stageEntries(1n, [large(key)]));
-  bench.run(switchOf(1n, 3));
-  const [other, own] = ["b", "a/3"].map((key) => plainPut(key, "y".repeat(1_024 * 1_024)));
+  bench.run(stageEntries(1n, [savedEntry("a/0", "x".repeat(900_000))]));
+  bench.run(switchOf(1n, 4));
+  const other = plainPut("b", "y".repeat(500_000));
+  const own = plainPut("a/3", "y".repeat(1_024 * 1_024));
   const step = kvRequestOf({ kind: "restore-step" });
-  for (let count = 0; count < 3; count++) bench.propose(other!, step);
-  while (bench.propose(own!)[0] === undefined);
+  for (let count = 0; count < 3; count++) bench.propose(other, step);
+  while (bench.propose(own)[0] === undefined);
   insist(bench, remove("a/1"));
-  expect(listed(bench).map((line) => line.slice(0, 5))).toEqual(["a/2=x", "a/3=y", "b=yyy"]);
+  expect(listed(bench).map((line) => line.slice(0, 5))).toEqual([
+    "a/0=x",
+    "a/2=x",
+    "a/3=y",
+    "b=yyy",
+  ]);
 });
 
 test("leased keys join the live lease, or get it back with its whole time", () => {
@@ -174,6 +183,7 @@ test("leased keys join the live lease, or get it back with its whole time", () =
   bench.run({ kind: "grant", id: 1n, ttlSeconds: 60 });
   bench.term.monotonicMs = 59_000;
   switchTo(bench, "a/", savedEntry("a/1", "", 1n), savedEntry("a/2", "", 2n));
+  bench.run({ kind: "sweep", keepBytes: 1e9 });
   expect(leasesOf(bench, "")).toEqual([1n, 2n]);
   expect(bench.run({ kind: "renew", ids: [2n] })).toMatchObject({ ttlsSeconds: [60] });
   const countAt = (monotonicMs: number): number => {

@@ -44,6 +44,7 @@ export async function fillBySeed(client: Client, seed: number, count: number): P
       await must(client, "compact", { revision: header.revision, physical: true });
   }
   await must(client, "revoke", { ID: leases.at(-1) });
+  await must(client, "delete", { key: b64("/k/2"), range_end: b64("/k/23") });
 }
 
 export async function contentsOf(
