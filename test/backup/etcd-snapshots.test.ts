@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { array, assert, constantFrom, integer, nat, oneof, property, tuple } from "fast-check";
+import * as fc from "fast-check";
 import { BoltReader } from "../../src/engine/backup/keys/bolt-reader.ts";
 import { planKeys, restoredEntries } from "../../src/engine/backup/keys/saved-keys.ts";
 import { type SendRestore, sendKeys } from "../../src/engine/backup/keys/send-keys.ts";
@@ -96,12 +96,12 @@ function refusalOf(bytes: Uint8Array): string | null {
   return null;
 }
 
-const anyFile = constantFrom(OWN, fixture("3.4.db"), fixture("3.7.db"));
-const anyByte = integer({ min: 1, max: 255 });
+const anyFile = fc.constantFrom(OWN, fixture("3.4.db"), fixture("3.7.db"));
+const anyByte = fc.integer({ min: 1, max: 255 });
 
 test("a file that is cut, extended or changed anywhere is refused", () => {
-  assert(
-    property(anyFile, nat(), anyByte, (file, number, mask) => {
+  void fc.assert(
+    fc.property(anyFile, fc.nat(), anyByte, (file, number, mask) => {
       const at = number % file.length;
       const damaged = [
         file.subarray(0, at),
@@ -116,11 +116,11 @@ test("a file that is cut, extended or changed anywhere is refused", () => {
 });
 
 test("damage under a matching hash is refused or harmless, and ends the reader in bounded time", () => {
-  const offset = oneof(nat(31), nat(400), nat(PAGE_BYTES - 1));
-  const change = tuple(nat(), offset, oneof(nat(12), anyByte));
+  const offset = fc.oneof(fc.nat(31), fc.nat(400), fc.nat(PAGE_BYTES - 1));
+  const change = fc.tuple(fc.nat(), offset, fc.oneof(fc.nat(12), anyByte));
   let refusedCount = 0;
-  assert(
-    property(anyFile, array(change, { minLength: 1, maxLength: 4 }), (file, changes) => {
+  void fc.assert(
+    fc.property(anyFile, fc.array(change, { minLength: 1, maxLength: 4 }), (file, changes) => {
       const database = file.slice(0, -32);
       const nodes = Array.from({ length: database.length / PAGE_BYTES }, (_, id) => id).filter(
         (id) => dataViewOf(database).getBigUint64(id * PAGE_BYTES, true) === BigInt(id),

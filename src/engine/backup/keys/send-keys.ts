@@ -94,7 +94,9 @@ function withHint(error: unknown, outcome: string): unknown {
   if (!(error instanceof EngineError)) return error;
   const { code, message, row } = error;
   if (code === "KV_CONDITION")
-    return new EngineError(code, message, { hint: "run it again, while no other restore runs" });
+    return new EngineError(code, message, {
+      hint: "no key has changed; run it again, while no other restore runs",
+    });
   const hint = `${outcome}; run the command again once \`cairn doctor\` finds no problem`;
   return row.retryable ? new EngineError(code, message, { cause: error, hint }) : error;
 }

@@ -76,12 +76,9 @@ const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string, prefix?: st
   "bad-import": ["invalid", "the revisions of the import are impossible"],
   "restore-lost": [
     "conflict",
-    "the restore was given up, since another has begun or this one was silent for two minutes; it has changed no key",
+    "the restore was given up, since another has begun or this one was silent for two minutes",
   ],
-  "no-room": [
-    "full",
-    "the disks of too many members are too full for a restore; it has changed no key",
-  ],
+  "no-room": ["full", "the disks of too many members are too full for a restore"],
   "token-exists": ["conflict", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],
