@@ -71,7 +71,7 @@ export async function restoreKeys(
   const [first] = saved.entries();
   if (first === undefined)
     throw new EngineError("NOT_FOUND", `${source} has no key${underText(prefix)}`, {
-      hint: "a prefix is the literal beginning of keys, without a star; `cairn kv delete --prefix` empties one",
+      hint: "a prefix is the literal beginning of keys, without a star; `cairn kv delete --prefix PREFIX` empties one",
     });
   const send = restoreSender(cluster, ctx.timeoutMs);
   // This drops nothing. A cluster that cannot restore refuses it, before the operator is asked.

@@ -3,7 +3,6 @@
  * The file has the history of each key, so an index finds the newest entry of each.
  */
 import { closeSync, fstatSync, openSync, readSync } from "node:fs";
-import type protobuf from "protobufjs";
 import { dataViewOf, equalBytes, lenientText, readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { KvEntry } from "../../kv/commands.ts";
@@ -45,7 +44,7 @@ export function openSnapshotFile(path: string): BoltFile & Disposable {
     bytes: stats.size,
     damaged,
     read(at, length) {
-      const bytes = Buffer.allocUnsafe(length);
+      const bytes = new Uint8Array(length);
       if (readSync(fd, bytes, 0, length, at) < length) throw damaged("it has shrunk meanwhile");
       return bytes;
     },
@@ -71,11 +70,15 @@ function checkedDatabase(file: BoltFile, advance: ReportBytes): BoltFile {
   return { ...file, bytes };
 }
 
-function decoded(file: BoltFile, type: protobuf.Type, bytes: Uint8Array): EtcdMessage {
+function decoded(
+  file: BoltFile,
+  name: keyof typeof STORED_MESSAGES,
+  bytes: Uint8Array,
+): EtcdMessage {
   try {
-    return type.decode(bytes) as object as EtcdMessage;
+    return STORED_MESSAGES[name].decode(bytes) as object as EtcdMessage;
   } catch {
-    throw file.damaged(`it has a malformed ${type.name}`);
+    throw file.damaged(`it has a malformed ${name === "lease" ? "lease" : "key"}`);
   }
 }
 
@@ -87,7 +90,7 @@ function revisionIn(file: BoltFile, bytes: Uint8Array): number {
 }
 
 function entryIn(file: BoltFile, bytes: Uint8Array): KvEntry {
-  const row = decoded(file, STORED_MESSAGES.keyValue, bytes);
+  const row = decoded(file, "keyValue", bytes);
   return {
     key: bytesField(row["key"]),
     value: bytesField(row["value"]),
@@ -102,7 +105,7 @@ function entryIn(file: BoltFile, bytes: Uint8Array): KvEntry {
 function leaseTimesIn(file: BoltFile, items: Iterable<FoundItem>): Map<bigint, number> {
   const times = new Map<bigint, number>();
   for (const { key, value } of items) {
-    const lease = decoded(file, STORED_MESSAGES.lease, value);
+    const lease = decoded(file, "lease", value);
     const [id, ttl] = [bigintField(lease["ID"]), numberField(lease["TTL"])];
     if (id === 0n || key.length !== 8 || dataViewOf(key).getBigInt64(0) !== id)
       throw file.damaged("a lease has a wrong ID");
