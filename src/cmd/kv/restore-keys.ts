@@ -7,6 +7,7 @@ import { type KeysPlan, planKeys, type SavedKeys } from "../../engine/backup/key
 import { newRestoreId, restoreSender, sendKeys } from "../../engine/backup/keys/send-keys.ts";
 import { openSnapshotFile, readSnapshotKeys } from "../../engine/backup/keys/snapshot-keys.ts";
 import type { ReportBytes } from "../../engine/backup/progress.ts";
+import { lenientText } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine, pluralized } from "../../engine/base/text.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
@@ -32,6 +33,10 @@ type KeysRequest = {
   read(prefix: Uint8Array, advance: ReportBytes): SavedKeys | Promise<SavedKeys>;
 };
 
+const KUBERNETES_PREFIX = "/registry/";
+const KUBERNETES_ADVICE =
+  "Stop kube-controller-manager first, and start it afterwards: it remembers deleted objects, and may delete them again.";
+
 function prefixIn(text: string): Uint8Array {
   const bytes = argumentBytes("the prefix", text);
   if (bytes.length <= KV_KEY_BYTES_MAX) return bytes;
@@ -51,11 +56,14 @@ function planText(plan: KeysPlan, { prefix, as = prefix, source }: KeysRequest):
     const names = [...examples.map((key) => escapeLine(keyText(key))), ...rest];
     return [`  ${count} to be ${fate}`, ...names.map((name) => `    ${name}`)];
   });
+  const liveKeys = [plan.changed, plan.deleted, plan.unchanged].flatMap(({ examples }) => examples);
+  const hasKubernetes = liveKeys.some((key) => lenientText(key).startsWith(KUBERNETES_PREFIX));
   return [
     `This replaces all keys${underText(as)} by those${as === prefix ? "" : underText(prefix)} of ${source}:`,
     ...lines,
     `  ${plan.unchanged.count} with the same value`,
     "Whatever is written there until then is replaced too. Every watcher of the store must list again.",
+    ...(hasKubernetes ? [KUBERNETES_ADVICE] : []),
   ].join("\n");
 }
 

@@ -1,7 +1,7 @@
 /**
  * The experiment `etcd-rollback`: under kube-apiserver and kube-controller-manager, a namespace is deleted and
- * `/registry/` is rolled back by the manual's line. Neither program is restarted. An object, a volume and
- * another key keep what was written to them after the backup.
+ * `/registry/` is rolled back by the manual's steps, in which only the controllers are restarted. An object, a
+ * volume and another key keep what was written to them after the backup.
  */
 import { generateKeyPairSync } from "node:crypto";
 import { join } from "node:path";
@@ -100,15 +100,17 @@ export async function runRollback(programs: string): Promise<{ isOk: boolean; sa
     "current-context": "x",
   };
   await Bun.write(path("kubeconfig"), JSON.stringify(config));
-  await using controllers = spawn(
-    join(programs, "kube-controller-manager"),
-    {
-      kubeconfig: path("kubeconfig"),
-      "secure-port": 0,
-      controllers: "namespace,deployment,replicaset,serviceaccount,garbagecollector",
-    },
-    path("controllers.log"),
-  );
+  const startControllers = (): ReturnType<typeof spawn> =>
+    spawn(
+      join(programs, "kube-controller-manager"),
+      {
+        kubeconfig: path("kubeconfig"),
+        "secure-port": 0,
+        controllers: "namespace,deployment,replicaset,serviceaccount,garbagecollector",
+      },
+      path("controllers.log"),
+    );
+  await using first = startControllers();
 
   const must = async (...words: string[]): Promise<string> => {
     const { status, stdout, stderr } = await live.run(...words);
@@ -137,12 +139,14 @@ export async function runRollback(programs: string): Promise<{ isOk: boolean; sa
   await ask("/api/v1/namespaces", "POST", { metadata: { name: "later" } });
   await ask(SHOP, "DELETE");
   await until(SHOP, ({ http }) => http === 404);
+  await first[Symbol.asyncDispose]();
   const rolled = await backup([...(await manualWords(repository)), "--yes", "--cluster", data]);
   if (rolled.status !== 0) throw new Error(rolled.stderr);
   const beganMs = performance.now();
   const after = await pods(3);
   const later = await ask("/api/v1/namespaces/later");
   const { status: phase } = await ask(SHOP);
+  await using controllers = startControllers();
   // The controllers go on: they scale the deployment.
   await ask(`${WEB}/web`, "PUT", deploymentOf(5));
   const scaled = await pods(5);
@@ -154,10 +158,15 @@ export async function runRollback(programs: string): Promise<{ isOk: boolean; sa
   const goOn =
     before.every((uid) => scaled.includes(uid)) && (api.exitCode ?? controllers.exitCode) === null;
   return {
-    isOk: hasReturned && goOn && isVolumeNewer && others.every((text) => text === "newer"),
+    isOk:
+      rolled.stderr.includes("Stop kube-controller-manager") &&
+      hasReturned &&
+      goOn &&
+      isVolumeNewer &&
+      others.every((text) => text === "newer"),
     says: [
       ...`${rolled.stderr}${rolled.stdout}`.trim().split("\n"),
-      `the namespace and its 3 pods are back: ${hasReturned}; the same controllers had scaled them to 5 after ${seconds} s: ${goOn}`,
+      `the namespace and its 3 pods are back: ${hasReturned}; the controllers had scaled them to 5 after ${seconds} s: ${goOn}`,
       `the object and the other key are ${others.join(" and ")}; the volume is newer: ${isVolumeNewer}`,
     ],
   };
