@@ -5,6 +5,7 @@ import { EngineError } from "../base/errors.ts";
 import { isObject } from "../base/shape.ts";
 import { type HttpAnswer, type HttpRequest, splitTarget } from "../http/types.ts";
 import { KV_PATH } from "../kv/api/routes.ts";
+import { restoreFieldsOf } from "../kv/etcd/import-route.ts";
 import type { KvCaller } from "../kv/tokens.ts";
 import { serviceOfRoute } from "../requests/access-lines.ts";
 import {
@@ -14,7 +15,7 @@ import {
   lineDuration,
   type RequestSink,
 } from "../requests/line.ts";
-import type { AdminRouteName } from "./table.ts";
+import type { AdminRouteName, BodyOf } from "./table.ts";
 
 /** The writes that are not of the kind `admin`. Those with null change nothing, or have lines of their own. */
 const KINDS: Readonly<Partial<Record<AdminRouteName, LineKind | null>>> = {
@@ -52,13 +53,17 @@ export async function withLine(
   handle: () => HttpAnswer | Promise<HttpAnswer>,
 ): Promise<HttpAnswer> {
   const kind = KINDS[route] === undefined ? "admin" : KINDS[route];
-  if (kind === null) return handle();
+  const named =
+    route === "POST /store/restore"
+      ? restoreFieldsOf((body as BodyOf<typeof route>).command)
+      : body;
+  if (kind === null || named === null) return handle();
   const startMs = sink.monotonicMs();
   const add = (status: number, error?: EngineError): void => {
     // The port itself reports whom it turns away.
     if (status === 403) return;
     const { path } = splitTarget(request.target);
-    const { bucket, ...fields } = body as Record<string, unknown>;
+    const { bucket, ...fields } = named as Record<string, unknown>;
     const shown = Object.entries({ snapshot: snapshot || null, ...fields }).filter(
       ([field, value]) =>
         ["number", "boolean"].includes(typeof value) || SHOWN_TEXTS.includes(field),

@@ -14,7 +14,7 @@ const SERVICE_OF_PORT: Readonly<Record<string, ServiceName>> = {
 };
 const SERVICE_OF_PATH: readonly (readonly [RegExp, ServiceName])[] = [
   [/ \/s3\//, "s3"],
-  [/ \/(kv|v3|tokens|store\/import)/, "kv"],
+  [/ \/(kv|v3|tokens|store\/(import|restore))/, "kv"],
   [/ \/volumes/, "volume"],
   [/ \/log\//, "log"],
 ];

@@ -4,6 +4,7 @@ import { timeIn } from "../../../src/cmd/requests/search.ts";
 import { settingsToRestore, withLaterProtection } from "../../../src/engine/backup/settings.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { checkRequests } from "../../../src/engine/health/machines.ts";
+import { kvCommandCodec } from "../../../src/engine/kv/commands.ts";
 import { EventLog } from "../../../src/engine/node/events/event-log.ts";
 import { lineOfAccess } from "../../../src/engine/requests/access-lines.ts";
 import { BucketRequests } from "../../../src/engine/s3/api/buckets/metrics.ts";
@@ -286,11 +287,24 @@ test("the admin port's writes have lines, which show no secret of their bodies",
   const failing = (code) => () => {
     throw new EngineError(code, "it went wrong");
   };
+  const encoded = (command) => ({ command: kvCommandCodec.encode(command).toBase64() });
   const sent = [
     ["POST /s3/add-key", { grants: ["docs:r"], accessKey: "app", secretKey: "a-secret-key" }],
     ["POST /log/promote", { epoch: 2, backupquorum: 1, key: "a-secret-key" }],
     ["DELETE /volumes/db"],
     ["DELETE /kv/a%20b"],
+    [
+      "POST /store/restore",
+      encoded({
+        kind: "restore-begin",
+        id: 1n,
+        prefix: Buffer.from("/registry/"),
+        sourceRevision: 7,
+        isCopy: false,
+      }),
+    ],
+    ["POST /store/restore", encoded({ kind: "restore-stage", id: 1n, entries: [], leases: [] })],
+    ["POST /store/restore", encoded({ kind: "restore-switch", id: 1n, keyCount: 0 })],
     ["GET /status"],
     ["POST /backup/hold", { id: "h" }],
     ["POST /members/remove", { id: "c" }, failing("PAXOS_OUTCOME_UNKNOWN")],
@@ -311,6 +325,8 @@ test("the admin port's writes have lines, which show no secret of their bodies",
     { kind: "admin", service: "log", detail: "epoch=2 backupquorum=1" },
     { kind: "admin", service: "volume", operation: "DELETE /volumes/:name", object: "db" },
     { kind: "delete", service: "kv", object: "a b" },
+    { kind: "admin", service: "kv", object: "/registry/" },
+    { kind: "admin", service: "kv", detail: "what=switch keyCount=0" },
     { kind: "admin", service: "cluster", object: "c", code: "PAXOS_OUTCOME_UNKNOWN" },
     { kind: "refusal", bucket: "docs", status: 404 },
   ]);

@@ -55,7 +55,7 @@ type Opened = {
 };
 
 type AdmittedCall = {
-  readonly name: Exclude<MethodName, "watch" | "observe" | "health" | "authenticate" | "snapshot">;
+  readonly name: Exclude<MethodName, "watch" | "observe" | "health" | "authenticate">;
   readonly request: EtcdMessage;
   readonly credentials: KvCredentials;
   readonly caller: KvCaller;

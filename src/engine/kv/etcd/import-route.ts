@@ -2,12 +2,14 @@
  * The admin port's routes for `cairn kv import --from-etcd`, and for a restore of keys (docs/http-api.md).
  */
 
-import { fromBase64 } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
+import { fromBase64, lenientText } from "../../base/bytes.ts";
+import { EngineError, unlessFailed } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { isFinalized } from "../../paxos/cluster/finalized.ts";
 import { type KvCommand, kvCommandCodec } from "../commands.ts";
 import type { RevisionStore } from "./store.ts";
+
+const BEGIN_LENGTH_MAX = 4_096;
 
 function commandIn(base64: string, kinds: readonly string[]): KvCommand {
   try {
@@ -38,6 +40,17 @@ export async function restoreStep(store: RevisionStore, base64: string): Promise
       { hint: "no node can go back to the previous release afterwards" },
     );
   return await runStep(store, command);
+}
+
+/** What the record of requests says of a restore's command: its beginning and its switch, and no other. */
+export function restoreFieldsOf(base64: string): Record<string, unknown> | null {
+  // A longer command stages keys, and is not worth decoding twice.
+  if (base64.length > BEGIN_LENGTH_MAX) return null;
+  const command = unlessFailed(() => commandIn(base64, ["restore-begin", "restore-switch"]));
+  if (command?.kind === "restore-switch") return { what: "switch", keyCount: command.keyCount };
+  return command?.kind === "restore-begin"
+    ? { what: "begin", name: lenientText(command.prefix) }
+    : null;
 }
 
 async function runStep(store: RevisionStore, command: KvCommand): Promise<StepResult> {
