@@ -28,6 +28,20 @@ test("an import knows a snapshot of etcd by its first page", () => {
   ]);
 });
 
+test("a prefix that is empty, as from a variable that is not set, does not replace the whole store", () => {
+  const refusals = [
+    [`kv import --from-snapshot keys.db --prefix '' --yes`, "--prefix is empty"],
+    ["backup restore backups --only kv: --yes", "expected kv:PREFIX, kv for all keys"],
+  ];
+  for (const [words, reason] of refusals)
+    expect(said(`cairn ${words} ${NOWHERE}`)).toEqual([2, expect.stringContaining(reason)]);
+});
+
+test("a named pipe is refused as a snapshot, without a wait for its writer", () => {
+  const line = `d=$(mktemp -d); mkfifo $d/keys.db; cairn kv import --from-snapshot $d/keys.db ${NOWHERE}; s=$?; rm -r $d; exit $s`;
+  expect(said(line)).toEqual([2, expect.stringContaining("regular file")]);
+});
+
 test("a closed or empty stdin is refused as a value; an empty value must be explicit", () => {
   for (const from of ["< /dev/null", "<&-"])
     expect(said(`cairn kv put k ${NOWHERE} ${from}`)).toEqual([

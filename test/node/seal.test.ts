@@ -39,6 +39,7 @@ const [KEY, NEW_KEY] = [
   "the-first-seal-key-0123456789abcdef",
   "the-second-seal-key-0123456789abcdef",
 ];
+const COMMENT = "# The seal key of this node, which must not be deleted";
 const [KEY_ID, NEW_KEY_ID] = [sealKeyOfLine(KEY).id, sealKeyOfLine(NEW_KEY).id];
 const FIXTURE = join(ROOT, "fixtures/formats/sealed-v1");
 
@@ -199,8 +200,16 @@ test("a missing or wrong key stops the start by its name, and changes nothing", 
     "BAD_OPTION",
   );
   await refused(node.keys(NEW_KEY), `the file ${keyFile} has the key ${NEW_KEY_ID}`);
-  for (const lines of [[""], ["short"], [NEW_KEY, NEW_KEY, KEY], ["é".repeat(40)]])
+  for (const lines of [
+    [""],
+    ["short"],
+    [NEW_KEY, NEW_KEY, KEY],
+    ["é".repeat(40)],
+    [COMMENT],
+    ['{"errors":["permission denied"],"code":403}'],
+  ])
     await refused(node.keys(...lines), `${keyFile} is not a seal key`);
+  await refused({ "seal-key-file": "5e".repeat(32) }, "/… (which looks like a key");
   rmSync(keyFile);
   for (const options of [{}, { "seal-key-file": "" }])
     await refused(options, `${keyFile} is missing`);
@@ -209,6 +218,7 @@ test("a missing or wrong key stops the start by its name, and changes nothing", 
   for (const bytes of [
     `\ufeff${KEY}\r\n\r\n`,
     ` ${KEY}`,
+    `${COMMENT}\n${KEY}\n`,
     Buffer.from(`\ufeff${KEY}\r\n`, "utf16le"),
   ]) {
     writeFileSync(keyFile, bytes);

@@ -175,7 +175,7 @@ export const backupRestore = command({
   finishesUnread: true,
   summary: "Restore a whole cluster, or one volume, bucket, folder, object or prefix of keys",
   details:
-    "With --dir, it creates a new cluster of any size, and needs no running one. With --only, it adds to the running cluster. Neither overwrites a volume or a bucket. An object that exists with other data is kept and named, unless you give --overwrite.\n--only kv:PREFIX replaces all keys of that prefix, and `kv:` those of the whole store. It first shows what will change. Clients see the old keys or the new ones, and never a mix.",
+    "With --dir, it creates a new cluster of any size, and needs no running one. With --only, it adds to the running cluster. Neither overwrites a volume or a bucket. An object that exists with other data is kept and named, unless you give --overwrite.\n--only kv:PREFIX replaces all keys of that prefix, and `--only kv` those of the whole store. It first shows what will change. Clients see the old keys or the new ones, and never a mix.",
   args,
   options,
   errors: [
@@ -355,14 +355,15 @@ type Part = { readonly kind: string; readonly name: string };
 
 /** Reads the value of --only. Every way to write a path in a bucket names objects. */
 function partIn(only: string): Part {
-  if (only.startsWith("kv:")) return { kind: "kv", name: only.slice("kv:".length) };
+  // An empty prefix after the colon is more likely a variable that was not set, so it is refused.
+  if (/^kv($|:.)/s.test(only)) return { kind: "kv", name: only.slice("kv:".length) };
   const [, path] = /^(?:(?:object|prefix|bucket):|s3:\/\/)?([^/:]+\/.*)$/s.exec(only) ?? [];
   if (path !== undefined) return { kind: "object", name: path };
   const [, kind, name] = /^(volume|bucket):(.+)$/s.exec(only) ?? [];
   if (kind !== undefined && name !== undefined) return { kind, name };
   throw new EngineError(
     "BAD_OPTION",
-    `--only ${JSON.stringify(only)}: expected kv:PREFIX, volume:NAME, bucket:NAME or object:BUCKET/KEY`,
+    `--only ${JSON.stringify(only)}: expected kv:PREFIX, kv for all keys, volume:NAME, bucket:NAME or object:BUCKET/KEY`,
   );
 }
 

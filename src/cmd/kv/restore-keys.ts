@@ -46,6 +46,16 @@ function prefixIn(text: string): Uint8Array {
   );
 }
 
+/** An empty prefix is more likely a variable that was not set than an order to replace the whole store. */
+const emptyPrefix = (option: string): EngineError =>
+  new EngineError(
+    "BAD_OPTION",
+    `${option} is empty, so this would replace every key of the store`,
+    {
+      hint: `give a prefix, or leave out ${option}`,
+    },
+  );
+
 const underText = (prefix: string): string =>
   prefix === "" ? "" : ` under ${JSON.stringify(prefix)}`;
 
@@ -73,13 +83,17 @@ export async function restoreKeys(
   request: KeysRequest,
 ): Promise<void> {
   const { prefix, as = prefix, source } = request;
+  if (as === "" && prefix !== "") throw emptyPrefix("--as");
   const [from, target] = [prefixIn(prefix), prefixIn(as)];
   const progress = createBackupProgress(ctx);
   const saved = await request.read(from, progress("reading"));
   const [first] = saved.entries();
   if (first === undefined)
     throw new EngineError("NOT_FOUND", `${source} has no key${underText(prefix)}`, {
-      hint: "a prefix is the literal beginning of keys, without a star; `cairn kv delete --prefix PREFIX` empties one",
+      hint:
+        prefix === ""
+          ? "the store is left as it is"
+          : "a prefix is the literal beginning of keys, without a star; `cairn kv delete --prefix PREFIX` empties one",
     });
   const send = restoreSender(cluster, ctx.timeoutMs);
   // This drops nothing. A cluster that cannot restore refuses it, before the operator is asked.
@@ -101,12 +115,13 @@ export async function restoreKeys(
 export async function importSnapshot(
   ctx: KeysContext,
   path: string,
-  { prefix = "", as }: { readonly prefix: string | undefined; readonly as: string | undefined },
+  { prefix, as }: { readonly prefix: string | undefined; readonly as: string | undefined },
 ): Promise<void> {
+  if (prefix === "") throw emptyPrefix("--prefix");
   using file = openSnapshotFile(path);
   const cluster = await resolveCluster(ctx.cluster);
   const request: KeysRequest = {
-    prefix,
+    prefix: prefix ?? "",
     as,
     source: `the snapshot ${path}`,
     facts: {},

@@ -12,6 +12,7 @@ import { sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { requestKv } from "../../engine/client/kv.ts";
 import type { NodeConfig } from "../../engine/config/config.ts";
+import { isSealed } from "../../engine/config/seal/record.ts";
 import type { OmittedData } from "../../engine/node/directory/backup.ts";
 import { makeFolder, resolveDirOption } from "../../engine/os/make-folder.ts";
 import { localKeys } from "../../engine/store/keys.ts";
@@ -114,6 +115,8 @@ export const nodeBackup = command({
     const { version, logSize, rows, bytes } = copied;
     const text = `${id} as of version ${version}, with ${logSize} entries of the log, is in ${to}: ${rows} rows, ${bytes} bytes in ${(ms / 1_000).toFixed(1)} s, every checksum right. Keep it as safe as the node: ${new Intl.ListFormat("en-GB").format(secrets)} ${secrets.length === 1 ? "is a secret" : "are secrets"}, with mode 0600`;
     await ctx.answer({ id, dir: node.dir, to, ...copied, ms, secrets }, text);
+    if (isSealed(node.dir))
+      ctx.logLine("the copy is sealed, and starts only with this node's seal key");
     const { primary } = node.merge;
     if (primary !== id)
       ctx.logLine(

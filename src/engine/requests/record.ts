@@ -31,7 +31,7 @@ const SHARES: Readonly<Record<LineKind, number>> = {
 /** The characters of each kind that may wait for the disk. A forced delete brings 10,000 lines at once. */
 const WAITING_LENGTH_MAX = 6 * 1_024 * 1_024;
 /** The pause between two writes. The first line after a pause is written at once. */
-const WRITE_PAUSE_MS = 50;
+const WRITE_PAUSE_MS = 250;
 const RETRY_MS = 1_000;
 /** The longest wait for the disk, of a search or of a node that stops. */
 const FLUSH_MS = 1_000;

@@ -178,7 +178,8 @@ export const backupSteps: readonly Step[] = [
         life,
         dice,
         saved.keys,
-        `backup restore ${REPOSITORY} --backup ${number} --only kv:`,
+        (prefix) =>
+          `backup restore ${REPOSITORY} --backup ${number} --only kv${prefix && `:'${prefix}'`}`,
       );
     },
   },

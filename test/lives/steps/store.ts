@@ -27,11 +27,11 @@ export async function rollBack(
   life: Life,
   dice: Dice,
   saved: Notes["keys"],
-  words: string,
+  wordsFor: (prefix: string) => string,
 ): Promise<void> {
   const from = dice.pick("prefix", ["", ...KEY_PREFIXES]);
   const to = from !== "" && dice.chance("copy", 0.3) ? "drill/" : from;
-  const ran = await life.cairn(`${words}'${from}'${to === from ? "" : ` --as ${to}`} --yes`);
+  const ran = await life.cairn(`${wordsFor(from)}${to === from ? "" : ` --as ${to}`} --yes`);
   if (isRefused(ran)) return;
   const { keys } = life.notes;
   const names = [...saved.keys()].filter((key) => key.startsWith(from));
@@ -116,7 +116,12 @@ export const storeSteps: readonly Step[] = [
     commands: ["kv import"],
     run(life, dice) {
       const { file, keys } = dice.pick("snapshot", life.state(noSnapshots), (each) => each.file);
-      return rollBack(life, dice, keys, `kv import --from-snapshot ${file} --prefix `);
+      return rollBack(
+        life,
+        dice,
+        keys,
+        (prefix) => `kv import --from-snapshot ${file}${prefix && ` --prefix '${prefix}'`}`,
+      );
     },
   },
   {

@@ -34,7 +34,7 @@ export function* restoredEntries({ saved, target }: KeysRestore): Generator<KvEn
     if (key.length > KV_KEY_BYTES_MAX || entry.value.length > ETCD_VALUE_BYTES_MAX)
       throw new EngineError(
         "INPUT_TOO_LARGE",
-        `the key ${keyText(key.subarray(0, 100))} has ${key.length} bytes and a value of ${entry.value.length}: at most ${KV_KEY_BYTES_MAX} and ${ETCD_VALUE_BYTES_MAX}`,
+        `the key ${keyText(key.subarray(0, 100))} has ${key.length} bytes, and its value ${entry.value.length}; a key may have ${KV_KEY_BYTES_MAX}, and a value ${ETCD_VALUE_BYTES_MAX}`,
       );
     yield isSame ? entry : { ...entry, key };
   }

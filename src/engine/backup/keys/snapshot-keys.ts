@@ -2,7 +2,7 @@
  * Reads the keys and leases of a file that `etcdctl snapshot save` wrote (docs/design/etcd-snapshots.md).
  * The file has the history of each key, so an index finds the newest entry of each.
  */
-import { closeSync, fstatSync, openSync, readSync } from "node:fs";
+import { closeSync, constants, fstatSync, openSync, readSync } from "node:fs";
 import { dataViewOf, equalBytes, lenientText, readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { KvEntry } from "../../kv/commands.ts";
@@ -26,7 +26,8 @@ const HASHED_BYTES = 1_024 * 1_024;
 const TOMBSTONE = "t".charCodeAt(0);
 
 export function openSnapshotFile(path: string): BoltFile & Disposable {
-  const fd = openSync(path, "r");
+  // Opening a named pipe would otherwise wait for its writer, beyond the reach of a signal.
+  const fd = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK);
   const stats = fstatSync(fd);
   if (!stats.isFile()) {
     closeSync(fd);

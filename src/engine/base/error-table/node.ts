@@ -79,7 +79,7 @@ export const nodeErrors = {
     500,
     false,
     "the key that seals a node's secrets is missing or wrong",
-    "put the key back, or give it in CAIRN_SEAL_KEY_FILE, CAIRN_SEAL_KEY_COMMAND or CAIRN_SEAL_KEY; a new key needs the old one as its second line; if the key is lost, replace the node or restore a backup",
+    "put the key back, or give it in CAIRN_SEAL_KEY_FILE, CAIRN_SEAL_KEY_COMMAND or CAIRN_SEAL_KEY; a new key needs the old one as its second line, and the name before MinIO's key is part of that key; if the key is lost, replace the node or restore a backup",
   ),
   NODE_RUNNING: row(
     5,

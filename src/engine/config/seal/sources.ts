@@ -17,7 +17,10 @@ export type SealKeySource = {
 export type SealKeys = readonly [current: SealKey, ...previous: SealKey[]];
 
 export const SEAL_KEY_VARIABLE = "CAIRN_SEAL_KEY";
-const KEY_LINE = /^[ -~]{32,256}$/;
+/** Hex, base64, or MinIO's `NAME:BASE64`. A sentence or an error in JSON must never pass for a key. */
+const KEY_LINE = /^[\w+/=:.-]{32,256}$/;
+/** A name that may be the key itself, given in place of its file. */
+const KEY_AS_NAME = /[0-9a-f]{32,}$|[\w+/-]{42,}=$/i;
 const COMMAND_MS = 30_000;
 
 export const sealSourceText = ({ kind, name }: SealKeySource): string =>
@@ -45,8 +48,9 @@ export function runKeyCommand(command: string, env: NodeJS.ProcessEnv): string |
 const outputs = new Map<string, string | EngineError>();
 
 function textOf({ kind, name }: SealKeySource, env: NodeJS.ProcessEnv): string {
+  const shown = name.replace(KEY_AS_NAME, "… (which looks like a key, not like its file)");
   const missing = (why: string, cause?: unknown): never => {
-    throw new EngineError("SEAL_KEY", `the seal key's ${kind} ${name} ${why}`, { cause });
+    throw new EngineError("SEAL_KEY", `the seal key's ${kind} ${shown} ${why}`, { cause });
   };
   if (kind === "variable") return env[name] || missing("is not set");
   if (kind === "command") {
@@ -66,13 +70,16 @@ function textOf({ kind, name }: SealKeySource, env: NodeJS.ProcessEnv): string {
 
 /** Parses a source's text. Throws SEAL_KEY. */
 export function sealKeysIn(source: SealKeySource, text: string): SealKeys {
-  const lines = text.trim().split(/\s*[\r\n]\s*/);
+  const lines = text
+    .trim()
+    .split(/\s*[\r\n]\s*/)
+    .filter((line) => !line.startsWith("#"));
   const [current = "", ...previous] = lines;
-  if (previous.length <= 1 && lines.every((line) => KEY_LINE.test(line)))
+  if (previous.length <= 1 && [current, ...previous].every((line) => KEY_LINE.test(line)))
     return [sealKeyOfLine(current), ...previous.map(sealKeyOfLine)];
   throw new EngineError(
     "SEAL_KEY",
-    `${sealSourceText(source)} is not a seal key: expected a line of 32 to 256 ASCII characters, and at most one more with the previous key`,
+    `${sealSourceText(source)} is not a seal key: expected a line of 32 to 256 letters and digits, as in hex or base64, and at most one more with the previous key`,
     { hint: "for a node that is not sealed yet, `openssl rand -hex 32` makes a key" },
   );
 }

@@ -164,5 +164,10 @@ export async function applySeal(
   if (wanted === null) await perform({ path: join(dir, SEAL_FILE), text: null });
   else if (found !== null && !isRecorded) await writeSealRecord(dir, wanted);
   if (wanted === null) events?.warn("secrets unsealed", { files: changes.length });
-  else events?.info("secrets sealed", { key: wanted.keyId, files: changes.length });
+  else
+    events?.info("secrets sealed", {
+      key: wanted.keyId,
+      previous: found?.keyId === wanted.keyId ? undefined : found?.keyId,
+      files: changes.length,
+    });
 }
