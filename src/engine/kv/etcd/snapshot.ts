@@ -8,12 +8,13 @@ import { userKeyOf } from "../../paxos/services/kv.ts";
 import { type LargeRead, type ReadSteps, rowsUnder } from "../../paxos/services/large-read.ts";
 import { prefixEnd } from "../../store/keys.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
-import type { KvFaultCode } from "../commands.ts";
-import { kvStateOf, leaseIdIn, leaseRow, NO_BYTES, rowKeys } from "../schema.ts";
+import type { KvEntry, KvFaultCode } from "../commands.ts";
+import { type KeyMeta, kvStateOf, leaseIdIn, leaseRow, NO_BYTES, rowKeys } from "../schema.ts";
 import { STAGED_ROWS } from "../staged.ts";
 import {
   currentKeyState,
   decodeKeyState,
+  entryAt,
   isBulkDeleted,
   type KeyState,
   type KvView,
@@ -40,7 +41,7 @@ const STEP_ROWS = 512;
 const BLOB_BYTES = 1_024 * 1_024;
 /** The memory for the names of the keys that one scan sorts by revision, and what each takes besides its name. */
 const WINDOW_BYTES = 32 * 1_024 * 1_024;
-const NAME_BYTES = 48;
+const NAME_BYTES = 128;
 /** The number of keys that are sampled for each window, to find its bounds. */
 const WINDOW_SAMPLES = 256;
 /** The size of a key in the bucket `key`: the revision, an underscore, and a place within that revision. */
@@ -91,28 +92,39 @@ function* survey(
   return { bytes, bounds: samples.filter((_, at) => (at + 1) % WINDOW_SAMPLES === 0) };
 }
 
+/** What a window keeps of a key. Its name is in base64, because a string takes less memory than an array. */
+type ListedKey = KeyMeta & {
+  readonly name: string;
+  readonly rank: number;
+  readonly isInline: boolean;
+};
+
+/** Rows of values lie in the order of their revisions. A lookup of the key between two of them would lose their pages. */
+function entryOf(source: KvView, listed: ListedKey): KvEntry {
+  const key = Uint8Array.fromBase64(listed.name);
+  if (!listed.isInline) return entryAt(source, key, listed);
+  const head = currentKeyState(source, key);
+  invariant(head !== null, "the rows of a large read do not change");
+  return withValue(source, head);
+}
+
 /** Yields the keys in the order of their revisions, with one scan for each window. */
 function* keyItems(source: KvView, bounds: readonly Place[]): Generator<BoltItem | undefined> {
   let from: Place = { revision: 0, rank: 0 };
   let newest = 1;
   for (const to of [...bounds, { revision: Number.POSITIVE_INFINITY, rank: 0 }]) {
-    const [names, revisions, ranks]: [string[], number[], number[]] = [[], [], []];
-    yield* scan(source, ({ key, modRevision }, rank) => {
+    const listed: ListedKey[] = [];
+    yield* scan(source, ({ key, value, createRevision, modRevision, version, lease }, rank) => {
       if (isBelow(modRevision, rank, from) || !isBelow(modRevision, rank, to)) return;
-      names.push(key.toBase64());
-      revisions.push(modRevision);
-      ranks.push(rank);
+      const [name, isInline] = [key.toBase64(), value !== null];
+      listed.push({ name, rank, isInline, createRevision, modRevision, version, lease });
     });
-    const order = Uint32Array.from(names.keys());
-    order.sort((a, b) => (revisions[a] as number) - (revisions[b] as number) || a - b);
-    for (const at of order) {
-      const head = currentKeyState(source, Uint8Array.fromBase64(names[at] as string));
-      invariant(head !== null, "the rows of a large read do not change");
-      const message = keyValueOf(head, withValue(source, head).value);
-      newest = head.modRevision;
+    for (const each of listed.sort((a, b) => a.modRevision - b.modRevision)) {
+      const entry = entryOf(source, each);
+      newest = entry.modRevision;
       yield {
-        key: revisionKey(newest, ranks[at]),
-        value: STORED_MESSAGES.keyValue.encode(message).finish(),
+        key: revisionKey(newest, each.rank),
+        value: STORED_MESSAGES.keyValue.encode(keyValueOf(entry, entry.value)).finish(),
       };
     }
     from = to;
