@@ -351,7 +351,7 @@ browserTest("settings are told in words before they are saved, and keep other ru
   await click("Remove");
   await confirm("Save");
   await click("Edit", section("CORS rules"));
-  await page.getByLabel("Site").fill("*");
+  await page.getByLabel("Site", { exact: true }).fill("*");
   await click("Add site");
   const CORSRules = [{ AllowedOrigins: ["https://first.example"], AllowedMethods: ["GET"] }];
   await s3.putBucketCors({ Bucket, CORSConfiguration: { CORSRules } });

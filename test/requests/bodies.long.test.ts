@@ -38,7 +38,10 @@ for (const hasTls of [false, true])
             expect((await target.run(...command.split(" "))).status).toBe(0);
           for (const request of [...adminExtremes(), ...etcdExtremes()]) {
             const answer = await fetch(target.admin("b") + request.path, request);
-            expect(answer.status, `${request.path}: ${await answer.text()}`).not.toBe(500);
+            // A trace has no end.
+            const isEndless = answer.ok && request.path.startsWith("/requests/trace");
+            const text = await (isEndless ? answer.body.cancel() : answer.text());
+            expect(answer.status, `${request.path}: ${text}`).not.toBe(500);
           }
           expect(await processes()).toEqual(before);
         }, 180_000);

@@ -10,11 +10,25 @@ const MIB = 1_024 * 1_024;
 const RECORD_BYTES = 128 * MIB;
 const RECORD_BYTES_MAX = 16 * 1_024 * MIB;
 
-export type RequestsConfig = RecordSettings & { readonly webhook: WebhookConfig | null };
+export type RequestsConfig = {
+  /** Null leaves it to the size of the disk. */
+  readonly bytesMax: number | null;
+  readonly reads: boolean;
+  readonly webhook: WebhookConfig | null;
+};
+
+/** By default the record takes at most a hundredth of its disk, so that a small one is left to the data. */
+export const recordSettingsOf = (
+  { bytesMax, reads }: RequestsConfig,
+  diskBytes: number,
+): RecordSettings => ({
+  bytesMax: bytesMax ?? Math.min(RECORD_BYTES, Math.max(MIB, Math.floor(diskBytes / 100))),
+  reads,
+});
 
 export function readRequestsConfig(section: TomlSection): RequestsConfig {
-  const bytesMax = section.takeOr("bytesMax", sizeSchema(0, RECORD_BYTES_MAX), RECORD_BYTES);
-  if (bytesMax > 0 && bytesMax < MIB)
+  const bytesMax = section.maybe("bytesMax", sizeSchema(0, RECORD_BYTES_MAX));
+  if (bytesMax !== null && bytesMax > 0 && bytesMax < MIB)
     section.refuse("bytesMax", `is ${bytesMax}: expected at least 1M, or 0 for no record`);
   const reads = section.takeOr("reads", flagSchema, false);
   const endpoint = section.maybe("webhook", endpointSchema);

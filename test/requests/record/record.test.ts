@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as fc from "fast-check";
+import { recordSettingsOf } from "../../../src/engine/config/requests-config.ts";
 import { matchesFilter, parseFilter } from "../../../src/engine/requests/filter.ts";
 import { missingTexts, reachText } from "../../../src/engine/requests/words.ts";
 import { Members, MIB, turn } from "./bench.ts";
@@ -277,4 +278,11 @@ test("a record of format 1 is read whole", async () => {
   ]);
   expect(found.lines[0]).toMatchObject({ kind: "delete", credential: "ada", client: "192.0.2.7" });
   expect(gapsOf(found)).toMatchObject([{ cause: "crash" }]);
+});
+
+test("by default the record leaves a small disk to the data, and a setting is taken as it is", () => {
+  const sizeOf = (bytesMax, diskBytes) =>
+    recordSettingsOf({ bytesMax, reads: false, webhook: null }, diskBytes).bytesMax / MIB;
+  expect([50, 1_000, 1e6].map((mib) => sizeOf(null, mib * MIB))).toEqual([1, 10, 128]);
+  expect([0, 500].map((mib) => sizeOf(mib * MIB, 1_000 * MIB))).toEqual([0, 500]);
 });

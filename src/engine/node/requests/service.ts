@@ -4,12 +4,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { NodeConfig } from "../../config/config.ts";
+import { recordSettingsOf } from "../../config/requests-config.ts";
 import { type WebhookConfig, webhooksFromVariables } from "../../config/webhook-config.ts";
 import { toPromise } from "../../host/task.ts";
 import { lineOfAccess } from "../../requests/access-lines.ts";
 import type { RecordLinks } from "../../requests/deps.ts";
 import { RequestService } from "../../requests/service.ts";
 import type { LineWebhookOptions } from "../../requests/webhook.ts";
+import { spaceOf } from "../../store/os/file-system.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { openWebhook } from "../s3/webhooks.ts";
 import { recordFilesIn } from "./files.ts";
@@ -53,7 +55,7 @@ export function requestServiceOf(
     });
   const service = new RequestService({
     self: node.self.name,
-    settings: node.requests,
+    settings: recordSettingsOf(node.requests, spaceOf(node.dir).totalBytes),
     files: recordFilesIn(node.dir),
     clock: { ...REAL_CLOCK, sleep: (ms) => sleep(ms, undefined, { ref: false }) },
     links,
