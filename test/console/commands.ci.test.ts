@@ -202,6 +202,15 @@ browserTest("the commands of a bucket's settings and of an audited object", asyn
   await output(`${saved}\n${await copy("cairn s3 audit")}`);
 });
 
+browserTest("the command of a website publishes its pages", async () => {
+  await cairn("s3 bucket website docs --index index.html");
+  await page.goto(`${url}#bucket=docs&view=settings`);
+  await output(await copy("cairn s3 bucket public"));
+  await press(page, "Refresh");
+  await page.getByText("Nothing here is public yet").waitFor({ state: "detached" });
+  expect(await cairn("s3 bucket website docs")).not.toContain("cairn s3 bucket public");
+});
+
 browserTest("the command of an audited object runs for any name", async () => {
   const names = [
     ...["backup.2026-01-08.sql", "re\u0301sum\u00e9.pdf", "invoice (1).pdf", "-rf", ".env"],
@@ -286,5 +295,7 @@ browserTest("the console's source has no other command", async () => {
     "views/object.tsx": 2,
     "views/settings.tsx": 3,
     "views/sign-in.tsx": 1,
+    // One of these is an option.
+    "views/website.tsx": 2,
   });
 });

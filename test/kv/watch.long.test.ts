@@ -278,7 +278,11 @@ class Rows {
   };
   readonly snapshot = {
     get: (_: string, key: Uint8Array) => this.rows.get(key.toHex())?.[1],
-  } as Pick<Snapshot, "get"> as Snapshot;
+    row: (_: string, key: Uint8Array) => {
+      const row = this.rows.get(key.toHex());
+      return row && { value: row[1], wroteAt: row[2] };
+    },
+  } as Pick<Snapshot, "get" | "row"> as Snapshot;
 
   decide(bodies: readonly WireRequest[]): void {
     const version = this.last + 1;

@@ -52,7 +52,7 @@ const ON_MACHINE = { "--host HOST": "", "--dir DIR": "", "--cluster CLUSTER": ""
 export const COMMAND_WORDS: readonly string[] = `
   up env demo status tour doctor scrub node backup log merge kv paxos sync lock token s3 store volume
   config secret repl rehearse sim bench capture capture-part explain completion man version server
-  login logout whoami df tls csi`
+  login logout whoami df tls csi requests`
   .trim()
   .split(/\s+/);
 
