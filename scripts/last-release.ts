@@ -1,7 +1,7 @@
 /** The last release, with which the release check and the choice of deliberate bugs compare this tree. */
 
-/** The commit of 0.9.0. */
-export const LAST_RELEASE = "c4b336199cd7b5dfaa3538fb01a790800c6bb8af";
+/** The commit of 0.10.0. */
+export const LAST_RELEASE = "c4c8359762259b75a500bf14f521e10933b68d70";
 
 /** The commit of every release, oldest first. The one before the last is the newest that the floor refuses. */
 export const RELEASES: readonly (readonly [version: string, commit: string])[] = [
@@ -13,5 +13,6 @@ export const RELEASES: readonly (readonly [version: string, commit: string])[] =
   ["0.6.0", "4e1f874c"],
   ["0.7.0", "e92c9489"],
   ["0.8.0", "07b47328"],
-  ["0.9.0", LAST_RELEASE],
+  ["0.9.0", "c4b33619"],
+  ["0.10.0", LAST_RELEASE],
 ];

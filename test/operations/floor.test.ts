@@ -36,9 +36,9 @@ const block = (...bytes: number[]): Answer => ({
 /** What each kind of peer answers to the probe, and whether it may be sent requests. */
 const PEERS: readonly { answer: Answer; isAccepted: boolean }[] = [
   { answer: WELCOME, isAccepted: true },
-  { answer: block(8, 8), isAccepted: true }, // 0.9.0
+  { answer: block(9, 9), isAccepted: true }, // 0.10.0
   { answer: firstStartAnswer(null), isAccepted: true },
-  { answer: block(7, 7), isAccepted: false }, // 0.8.0
+  { answer: block(8, 8), isAccepted: false }, // 0.9.0
   { answer: block(3), isAccepted: false }, // 0.3.0
   { answer: { kind: "chunk.block", block: null }, isAccepted: false }, // 0.2.0
   { answer: refused("NOT_READY", "the chunk store is not open"), isAccepted: false },
@@ -146,7 +146,7 @@ test("a silent member is down, and one that has told its release is not asked", 
   expect([floor.verdictOn(b).result(), probeCount]).toEqual(["previous", 1]);
 });
 
-test("only a member that loses the link at a greeting is sent the probe of 0.9.0", () => {
+test("only a member that loses the link at a greeting is sent the probe of 0.10.0", () => {
   const lost = new EngineError("UNAVAILABLE", "the connection was lost");
   const probe = (...replies: (Answer | EngineError)[]) => {
     const sent: WireRequest[] = [];
@@ -155,15 +155,15 @@ test("only a member that loses the link at a greeting is sent the probe of 0.9.0
   };
   expect(probe(WELCOME)).toEqual(["current", false]);
   expect(probe(refused("OLD_RELEASE", "this node is too old"))).toEqual(["current", false]);
-  expect(probe(lost, block(8, 8))).toEqual(["previous", true]);
-  expect(probe(lost, block(0, 9))).toEqual(["current", true]);
+  expect(probe(lost, block(9, 9))).toEqual(["previous", true]);
+  expect(probe(lost, block(0, 10))).toEqual(["current", true]);
 });
 
 test("a command refuses the status of an older node, and names the step", () => {
   const read = (version: string) => () =>
     validateReply("x", "GET /status", {}, { id: "c", version: `cairn ${version} (a, b)` });
-  expect(read("0.8.0")).toThrow(
-    "c runs 0.8.0 or older: upgrade every node to 0.9.0 first, or stop all nodes and upgrade them together",
+  expect(read("0.9.0")).toThrow(
+    "c runs 0.9.0 or older: upgrade every node to 0.10.0 first, or stop all nodes and upgrade them together",
   );
-  for (const version of ["0.0.0", "0.9.0", "0.10.0", "1.0.0"]) expect(read(version)).not.toThrow();
+  for (const version of ["0.0.0", "0.10.0", "0.11.0", "1.0.0"]) expect(read(version)).not.toThrow();
 });

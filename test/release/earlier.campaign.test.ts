@@ -15,7 +15,7 @@ import { COMPILED, UpBench } from "../node/up-bench.ts";
 import { VolumeCluster } from "../volume/volume-cluster.ts";
 
 const LIMIT_MS = 600_000;
-const STEP = "runs 0.8.0 or older: upgrade every node to 0.9.0 first, or stop all nodes";
+const STEP = "runs 0.9.0 or older: upgrade every node to 0.10.0 first, or stop all nodes";
 process.env["CAIRN_BACKUP_PASSPHRASE"] = "a passphrase for the test";
 
 async function openRelease(commit: string): Promise<VolumeCluster> {

@@ -57,21 +57,21 @@ test("an empty node that cannot read the cluster's format is refused before any 
   expect(await admit(FLOOR_FORMAT, undefined)).toEqual(["OLD_RELEASE"]);
 });
 
-test("`node install` refuses beside a member of 0.8.0 while it plans, so before any drain", async () => {
+test("`node install` refuses beside a member of 0.9.0 while it plans, so before any drain", async () => {
   await using cluster = await new Cluster().open();
   await cluster.stopUp();
-  let release = "0.8.0";
+  let release = "0.9.0";
   const status = () => Response.json({ id: "b", version: `cairn ${release} (unknown)` });
   using _peer = serve(status, Number(new URL(cluster.admin("b")).port));
   const own = ["--dir", cluster.path("a"), "--user", `${process.geteuid?.()}`];
   const plan = () => cairn(["node", "install", "--dry-run", ...own]);
-  expect((await plan()).stderr).toContain("error[OLD_RELEASE]: b runs 0.8.0 or older");
-  release = "0.9.0";
+  expect((await plan()).stderr).toContain("error[OLD_RELEASE]: b runs 0.9.0 or older");
+  release = "0.10.0";
   expect(await plan()).toMatchObject({ status: 0 });
 }, 60_000);
 
-test("`node finalize` does not take a node of 0.9.0 at its word that all is finalized", async () => {
-  const answer = { id: "a", version: "cairn 0.9.0 (unknown)", ready: true, missing: [] };
+test("`node finalize` does not take a node of 0.10.0 at its word that all is finalized", async () => {
+  const answer = { id: "a", version: "cairn 0.10.0 (unknown)", ready: true, missing: [] };
   using node = serve(() =>
     Response.json({ ...answer, isFinalized: true, obstacle: null, release: FLOOR_FORMAT }),
   );
@@ -103,7 +103,7 @@ test("`volume attach --nodes` refuses a node whose answer lacks what 0.8.0 added
   await using folder = await emptyFolder();
   const line = `volume attach v --socket v.sock --nodes nbd://127.0.0.1:${node.port}`;
   const { stderr } = await cairn(line.split(" "), { folder: folder.path });
-  expect(stderr).toContain("error[OLD_RELEASE]: v: its node runs 0.8.0 or older");
+  expect(stderr).toContain("error[OLD_RELEASE]: v: its node runs 0.9.0 or older");
 });
 
 test("a watched copy refuses a gateway that does not tell its bucket's history", async () => {

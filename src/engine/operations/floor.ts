@@ -9,7 +9,7 @@ import { LINK_PURPOSES, type LinkUse } from "../wire/link-messages.ts";
 import type { Answer, RequestOf, WireRequest } from "../wire/messages.ts";
 
 /** The previous release, whose number on the wire is `FLOOR_FORMAT`, and the one before it. */
-const [FLOOR_RELEASE, REFUSED_RELEASE] = ["0.9.0", "0.8.0"];
+const [FLOOR_RELEASE, REFUSED_RELEASE] = ["0.10.0", "0.9.0"];
 const STEP = `upgrade every node to ${FLOOR_RELEASE} first, or stop all nodes and upgrade them together`;
 
 /** The error for a node that is below the floor. */

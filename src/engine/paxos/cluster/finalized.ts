@@ -11,9 +11,9 @@ import type { View } from "../services/view.ts";
  * The format of the `cluster` service. It stands for the formats of all services in this release, and
  * tells releases apart on the wire, so every release raises it.
  */
-export const RELEASE_FORMAT = 9;
+export const RELEASE_FORMAT = 10;
 /** That format in the previous release, the oldest that may share a cluster with this one (operations/floor.ts). */
-export const FLOOR_FORMAT = 8;
+export const FLOOR_FORMAT = 9;
 /** The first format of the `cluster` service that allows the lease clock of the keys. */
 export const LEASE_CLOCK_FORMAT = 8;
 /** The first format of the `cluster` service that allows format 2 of the `log` database. */

@@ -15,7 +15,7 @@ export const ACCESS_FORMAT = 9;
 /** The first metadata format that counts the chunks of each spread, and whose `tidy` can name the forms to keep. */
 export const SPREADS_FORMAT = 9;
 /** The format of the previous release, which every member reads. */
-export const FLOOR_S3_FORMAT = 8;
+export const FLOOR_S3_FORMAT = 9;
 /** The first metadata format that has a garbage queue. */
 export const GC_QUEUE_FORMAT = 5;
 /** The first metadata format that the `upgrade` command wrote. */
