@@ -2,6 +2,7 @@
  * The manual matches the code: generated pages are current, REPL examples give the output shown, and every command in a
  * `sh` block or in a command's help parses. test/docs/examples.long.test.ts runs the `console` blocks.
  */
+
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -9,6 +10,12 @@ import { DIAGRAM_PATH, readmeDiagram } from "../scripts/docs/diagram.ts";
 import { checkExample } from "../scripts/docs/example.ts";
 import { commandsIn, ROOT, readPages, scenariosIn, wordsOf } from "../scripts/docs/pages.ts";
 import { referencePages } from "../scripts/docs/reference.ts";
+import {
+  CONFIG_KEYS_FILE,
+  configKeysSource,
+  SETTINGS_PAGE,
+  withSettingTables,
+} from "../scripts/docs/settings.ts";
 import { parseCommandLine } from "../src/cmd/cli/parse.ts";
 import { registry } from "../src/cmd/registry.ts";
 import { isErrorCode } from "../src/engine/base/errors.ts";
@@ -23,6 +30,12 @@ test("the generated pages are current (`npm run docs` writes them)", () => {
   expect(Object.fromEntries(found.map(({ path, text }) => [path, text]))).toEqual(
     Object.fromEntries(generated),
   );
+});
+
+test("the tables of settings are current (`npm run docs` writes them)", () => {
+  const page = readFileSync(join(ROOT, SETTINGS_PAGE), "utf8");
+  expect(page).toBe(withSettingTables(page));
+  expect(readFileSync(join(ROOT, CONFIG_KEYS_FILE), "utf8")).toBe(configKeysSource());
 });
 
 test("REPL examples give the output shown (`npm run docs` records it)", () => {

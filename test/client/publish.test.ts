@@ -12,8 +12,8 @@ import {
 } from "../../src/engine/client/publish/copy.ts";
 import { openTarget } from "../../src/engine/client/target/open-target.ts";
 import type { StorageTarget } from "../../src/engine/client/target/target.ts";
-import { parseTarget, readPublishConfig } from "../../src/engine/config/publish-config.ts";
-import { TomlFile } from "../../src/engine/config/toml-section.ts";
+import { readPublishConfig } from "../../src/engine/config/merge-config.ts";
+import { parseTarget } from "../../src/engine/config/publish-config.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../src/engine/log/format/cosignature.ts";
 import { vkeyOf } from "../../src/engine/log/format/note.ts";
@@ -21,6 +21,7 @@ import { signReceiptKeys } from "../../src/engine/log/format/receipt-keys.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { type Files, filesOf, headOf, LOG_KEY } from "../log/format/log-files.ts";
 import { seedOf } from "../log/format/note-vectors.ts";
+import { valuesOf } from "../node/setting-values.ts";
 
 const TARGET_OPTIONS = { timeoutMs: 30_000 };
 
@@ -357,9 +358,6 @@ describe("settings", () => {
     ['publish.accessKey = "key"', "must be set together"],
     ['publish.endpoint = "https://key:secret@host"', 'publish.endpoint is "…"'],
   ])("%s is refused", (text, message) => {
-    const { root } = new TomlFile("config.toml", text);
-    expect(() => readPublishConfig("/", root.table("merge"), root.table("publish"))).toThrow(
-      message,
-    );
+    expect(() => readPublishConfig(valuesOf(text), "/")).toThrow(message);
   });
 });

@@ -80,7 +80,7 @@ describe("valid configurations", () => {
     const name = settings.find(({ key }) => key === "node.name");
     expect(name).toEqual({
       key: "node.name",
-      value: '"a"',
+      value: "a",
       origin: `config.toml:${lineOf(original, 'name = "a"')}`,
     });
     expect(settings.find(({ key }) => key === "merge.promiseMs")?.origin).toBe("default");

@@ -5,7 +5,6 @@ import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "
 import { join } from "node:path";
 import { settingsToRestore } from "../../src/engine/backup/settings.ts";
 import { readDataConfig, withoutDataSection } from "../../src/engine/config/data-config.ts";
-import { TomlFile } from "../../src/engine/config/toml-section.ts";
 import { diskProblems } from "../../src/engine/health/disks.ts";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
@@ -22,6 +21,7 @@ import {
 } from "../../src/engine/operations/disks/observation.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { until } from "../cluster/eventually.ts";
+import { valuesOf } from "./setting-values.ts";
 
 afterEach(() => void mock.restore());
 
@@ -377,8 +377,7 @@ test("a copy of a node has the chunks of all its disks, and names those that are
 });
 
 test("the list of directories is checked, and goes to no other node or cluster", () => {
-  const read = (lines: string) =>
-    readDataConfig(new TomlFile("config.toml", `[data]\n${lines}`).root.table("data"), "/n");
+  const read = (lines: string) => readDataConfig(valuesOf(`[data]\n${lines}`), "/n");
   expect(read('dirs = ["/a/", "../ab"]')).toEqual({ dirs: ["/a", "/ab"], useOwnDir: true });
   for (const [lines = "", why] of [
     ['dirs = ["/a", "/a/"]', "has /a twice"],

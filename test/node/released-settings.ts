@@ -4,8 +4,8 @@
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { startOptions } from "../../src/cmd/node/start-options.ts";
 import { type Prng, pickRandom } from "../../src/engine/base/prng.ts";
+import { startOptions } from "../../src/engine/config/settings/start-options.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import type { Variables } from "./started-with.ts";
 

@@ -2,9 +2,11 @@
  * The value of one option: from the command line, its variable or its default, checked against its
  * declared type.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
+import { envVariableOf } from "../../engine/base/option-variable.ts";
 import { parseCount, parseDuration, parseSize } from "../../engine/base/units.ts";
-import { envVariableOf, type OptionSpec, type OptionValues } from "./spec.ts";
+import type { OptionSpec, OptionValues } from "./spec.ts";
 
 /** Reads an option from its environment variable. An empty variable counts as unset. */
 function fromVariable(

@@ -37,9 +37,6 @@ export type OptionSpec = {
   readonly description: string;
 };
 
-export const envVariableOf = ({ name }: Pick<OptionSpec, "name">): string =>
-  `CAIRN_${name.toUpperCase().replaceAll("-", "_")}`;
-
 export type ArgSpec = {
   readonly name: string;
   readonly optional?: true;

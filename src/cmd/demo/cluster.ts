@@ -96,7 +96,8 @@ export async function startDemoCluster(
       process.kill(pids.get(id) ?? findDemoNode(nodes, id).pid, "SIGKILL");
     },
     revive: async (id) => {
-      const { daemonEnvironment, selfCommand } = await import("../../engine/os/self.ts");
+      const { selfCommand } = await import("../../engine/os/self.ts");
+      const { daemonEnvironment } = await import("../../engine/config/settings/start-options.ts");
       const words = ["node", "run", "--dir", findDemoNode(nodes, id).dir];
       const child: Child = Bun.spawn(selfCommand(...words, "--stdin"), {
         stdin: "pipe",

@@ -24,21 +24,20 @@ export const configShow = command({
   examples: ["cairn config show --dir ./cluster/a --origin"],
   async run(ctx) {
     const { loadNode } = await import("../../engine/config/config.ts");
-    const { SECRET_SETTING } = await import("../../engine/config/seal/texts.ts");
+    const { settingOf } = await import("../../engine/config/settings/table.ts");
     const { settings } = await loadNode(resolve(ctx.options.dir ?? (await folderOf(ctx.cluster))));
     const isShown = ctx.options.origin;
-    const shown = settings.map(({ key, value, origin }) => ({
+    const rows = settings.map(({ key, value, origin }) => ({
       key,
-      value: SECRET_SETTING.test(key) ? '"…"' : value,
-      origin,
-    }));
-    const rows = shown.map(({ key, value, origin }) => ({
-      key,
-      value: JSON.parse(value) as unknown,
+      value: settingOf(key)?.isSecret ? "…" : value,
       ...(isShown ? { origin } : {}),
     }));
     const text = formatTable(
-      shown.map(({ key, value, origin }) => [key, value, ...(isShown ? [origin] : [])]),
+      rows.map(({ key, value, origin }) => [
+        key,
+        JSON.stringify(value),
+        ...(origin ? [origin] : []),
+      ]),
     );
     await ctx.answer(rows, text);
   },

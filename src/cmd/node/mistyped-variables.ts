@@ -2,8 +2,10 @@
  * Finds variables that are one letter away from those of `node run`. Any other is left alone, since
  * Kubernetes and Cairn's clients set variables with the same prefix.
  */
+
 import { isOneEditAway } from "../../engine/base/nearest.ts";
-import { envVariableOf, type OptionSpec } from "../cli/spec.ts";
+import { envVariableOf } from "../../engine/base/option-variable.ts";
+import type { OptionSpec } from "../cli/spec.ts";
 
 /** Returns a warning for each such variable. */
 export function mistypedVariables(

@@ -4,6 +4,7 @@
 
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import { startOptions } from "../../engine/config/settings/start-options.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import type { MinioTranslation } from "../../engine/node/join/minio-settings.ts";
 import { widenThreadPool } from "../../engine/os/thread-pool.ts";
@@ -14,13 +15,7 @@ import { versionLine } from "../cli/version.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { mistypedVariables } from "./mistyped-variables.ts";
 import { withStartAdvice } from "./start-advice.ts";
-import {
-  readS3Presets,
-  startOptions,
-  startSettingsOf,
-  wantsConsole,
-  wantsPublicAcls,
-} from "./start-options.ts";
+import { readS3Presets, startSettingsOf, wantsConsole, wantsPublicAcls } from "./start-options.ts";
 
 export const paranoidMaxOption = {
   name: "paranoid-max",

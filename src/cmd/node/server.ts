@@ -3,11 +3,11 @@
  */
 
 import { invariant } from "../../engine/base/invariant.ts";
+import { settingOption } from "../../engine/config/settings/start-options.ts";
 import { widenThreadPool } from "../../engine/os/thread-pool.ts";
 import { parseCommandLine } from "../cli/parse.ts";
 import { command, contextWith } from "../cli/spec.ts";
 import { nodeRun, type RunContext, runNode } from "./run.ts";
-import { autoTlsOptions } from "./start-options.ts";
 
 const address = { type: "string", value: "[HOST]:PORT" } as const;
 
@@ -40,7 +40,8 @@ export const serverCommand = command({
       value: "DIR",
       description: "MinIO's folder, in which a certificate is refused",
     },
-    ...autoTlsOptions,
+    settingOption("tls"),
+    settingOption("tls-names"),
     { name: "quiet", type: "flag", description: "log only warnings and errors" },
   ],
   errors: nodeRun.errors,

@@ -1,10 +1,14 @@
 /**
  * The options and variables from which `cairn node run` starts a node (docs/deployment.md).
  */
+
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
+import { envVariableOf } from "../../engine/base/option-variable.ts";
 import type { ConfigValues, TomlTable } from "../../engine/config/checked-edit.ts";
+import type { startOptions } from "../../engine/config/settings/start-options.ts";
+import { SETTINGS } from "../../engine/config/settings/table.ts";
 import {
   type ChosenPorts,
   NODE_PORT_NAMES,
@@ -14,126 +18,24 @@ import type { StartSettings } from "../../engine/node/join/settings.ts";
 import {
   type EmptyVariable,
   judgeEmptyVariables,
-  SECURITY_OPTIONS,
-  type SecurityOption,
 } from "../../engine/operations/join/empty-variables.ts";
 import { mustKeepRestoredTls } from "../../engine/operations/join/protection.ts";
 import { parseEndpoint } from "../../engine/os/endpoint.ts";
 import { resolveDirOption } from "../../engine/os/make-folder.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
-import { type Context, envVariableOf } from "../cli/spec.ts";
-import { isRekorKind, logKindOption, logOriginOption } from "./log-kind-options.ts";
-
-const text = <const Name extends string>(name: Name, value: string, description: string) =>
-  ({ name, type: "string", value, description, hasVariable: true }) as const;
+import type { Context } from "../cli/spec.ts";
 
 const PORT_NAMES = [...NODE_PORT_NAMES, "console", "website"] as const;
 
-export const autoTlsOptions = [
-  text(
-    "tls",
-    "auto|off",
-    "with auto, the cluster is its own authority and renews its certificates",
+/** The options whose setting an empty variable does not remove, since it protects the node. */
+const GUARDED_OPTIONS = [
+  { option: "secret-file", section: "listen", setting: "adminToken" },
+  ...SETTINGS.flatMap(({ option, section, name, owner, isProtection }) =>
+    option === undefined || !isProtection || owner === "cluster"
+      ? []
+      : { option: option.name, section, setting: name.replace(/File$/, "") },
   ),
-  text("tls-names", "NAME,…", "further host names and addresses for that certificate"),
-] as const;
-
-export const localUsersOption = text(
-  "local-users",
-  "USER,…",
-  "users of this machine who need no credentials, besides root and the node's own; * is all",
-);
-
-const proxiesOption = text(
-  "proxies",
-  "ADDRESS,…",
-  "the addresses or ranges of proxies that name their clients in X-Forwarded-For",
-);
-
-export const startOptions = [
-  { ...text("dir", "DIR", "the node's directory"), default: "." },
-  {
-    name: "single",
-    type: "flag",
-    hasVariable: true,
-    description: "be a cluster of one, which needs no peers and makes its own secret",
-  },
-  text("name", "NAME", "which of the peers this node is"),
-  text(
-    "peers",
-    "[NAME=]HOST[:PORT],…",
-    "every node, for an empty directory to found or join their cluster",
-  ),
-  text(
-    "peers-file",
-    "FILE",
-    "the list of --peers, with commas or one on each line; a node follows it until it has a cluster",
-  ),
-  text(
-    "secret-file",
-    "FILE",
-    "the secret that all nodes share, which is also the admin token by default",
-  ),
-  {
-    name: "no-vote",
-    type: "flag",
-    hasVariable: true,
-    description: "join a running cluster without a vote",
-  },
-  text("listen", "HOST", "the address on which the node listens (default: all)"),
-  ...PORT_NAMES.map((port) => text(`${port}-port`, "[HOST:]PORT", `sets listen.${port}`)),
-  text("zone", "NAME", "the rack or site that the node is in"),
-  text("data-dirs", "DIR,…", "further directories for chunks and mirrors"),
-  text("admin-token-file", "FILE", "an admin token that is not the secret"),
-  text("read-token-file", "FILE", "the token for status and metrics"),
-  text("log-token-file", "FILE", "the token for adding log entries"),
-  text("seal-key-file", "FILE", "a key from outside the directory, which seals the node's secrets"),
-  text("seal-key-command", "COMMAND", "instead of that file: a shell command that prints the key"),
-  localUsersOption,
-  proxiesOption,
-  text("record-reads", "on|off", "whether the record of requests has the reads of S3 too"),
-  { ...logOriginOption, hasVariable: true },
-  { ...logKindOption, hasVariable: true },
-  ...autoTlsOptions,
-  text("tls-cert", "FILE", "instead of --tls: a certificate from an authority of yours"),
-  text("tls-key", "FILE", "its private key"),
-  text("tls-ca", "FILE", "the authorities of the other nodes' certificates"),
-  text("tls-client-ca", "FILE", "the authorities whose client certificates are required"),
-  text(
-    "public-certs",
-    "DIR,…",
-    "folders with further certificates, for S3, the console and websites",
-  ),
-  {
-    name: "console",
-    type: "flag",
-    hasVariable: true,
-    description: "serve the console on port 7107 (default: with --single)",
-  },
-  text("s3-domain", "DOMAIN", "host names below this domain name a bucket"),
-  text("s3-public-url", "URL", "the S3 address for presigned URLs, `cairn env` and shared links"),
-  text("website-domain", "DOMAIN", "each website is also BUCKET.DOMAIN (default: localhost)"),
-  text("s3-access-key", "ID", "an access key with all rights, which the node creates"),
-  text("s3-access-key-file", "FILE", "the same from a file"),
-  text("s3-secret-key-file", "FILE", "its secret"),
-  text(
-    "s3-buckets",
-    "NAME[:WORD…],…",
-    "buckets that the node creates; the words are public, versioned, audited and cors",
-  ),
-  text("s3-public-acls", "on|off", "whether the buckets that the node creates honour ACLs"),
-  text(
-    "s3-identities-file",
-    "FILE",
-    "users, groups, policies, service accounts, issuers and roles that the node creates, in YAML or JSON",
-  ),
-  text(
-    "s3-kubernetes-audience",
-    "AUDIENCE",
-    "in a pod: trust the service accounts' tokens for this audience, as the issuer kubernetes",
-  ),
-  text("config", "FILE", "further settings, as in config.toml"),
-] as const;
+] as { option: TextName; section: string; setting: string }[];
 
 type Options = Context<typeof startOptions>["options"] & {
   readonly hasNoConsole?: boolean;
@@ -150,22 +52,22 @@ const variablesOf = ({ variables = process.env }: Options): NodeJS.ProcessEnv =>
 
 /** An option's value: empty if the setting is to be removed, and undefined if it stays unchanged. */
 function givenIn(options: Options, name: TextName): string | undefined {
-  if (name in SECURITY_OPTIONS) return options[name];
+  if (GUARDED_OPTIONS.some(({ option }) => option === name)) return options[name];
   return options[name] ?? (variablesOf(options)[envVariableOf({ name })] === "" ? "" : undefined);
 }
 
 /** The variable that holds a token itself, such as `CAIRN_SECRET` in place of `CAIRN_SECRET_FILE`. */
-const valueVariableOf = (name: SecurityOption): string =>
-  envVariableOf({ name }).replace(/_FILE$/, "");
-const valueIn = (options: Options, name: SecurityOption): string | undefined =>
+const valueVariableOf = (name: TextName): string => envVariableOf({ name }).replace(/_FILE$/, "");
+const valueIn = (options: Options, name: TextName): string | undefined =>
   variablesOf(options)[valueVariableOf(name)]?.trim() || undefined;
 
 const emptyVariablesOf = (options: Options): EmptyVariable[] =>
-  (Object.keys(SECURITY_OPTIONS) as SecurityOption[]).flatMap((option) => {
+  GUARDED_OPTIONS.flatMap((guarded) => {
+    const { option } = guarded;
     if ((options[option] ?? valueIn(options, option)) !== undefined) return [];
     const names = [envVariableOf({ name: option }), valueVariableOf(option)];
     const variable = names.find((name) => variablesOf(options)[name]?.trim() === "");
-    return variable === undefined ? [] : { option, variable };
+    return variable === undefined ? [] : { ...guarded, variable };
   });
 
 const setsAny = (table: TomlTable): boolean =>
@@ -183,9 +85,9 @@ function tokenValues(setting: string, file: string | undefined, value?: string):
 type Judgement = ReturnType<typeof judgeEmptyVariables>;
 
 function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judgement): Change[] {
-  const token = (setting: string, option: SecurityOption): TomlTable =>
+  const token = (setting: string, option: TextName): TomlTable =>
     tokenValues(setting, options[option], valueIn(options, option));
-  const keeps = (name: SecurityOption): boolean =>
+  const keeps = (name: TextName): boolean =>
     verdicts.some(({ option, fate }) => option === name && fate === "kept");
   const admin = token("adminToken", "admin-token-file");
   const secret = token(isSecretForJoining ? "joinToken" : "adminToken", "secret-file");
@@ -210,8 +112,6 @@ function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judg
 
 const AUTO_TLS_KEYS = ["auto", "names", "lifetimeMs"];
 const OWN_TLS_KEYS = ["cert", "key", "ca"];
-const CLIENT_CA_KEYS = ["clientCa", "clientCaPorts", "clientCertAuth"];
-const CLIENT_TLS_KEYS = [...CLIENT_CA_KEYS, "clientCert", "clientKey"];
 
 const removalOf = (keys: readonly string[]): TomlTable =>
   Object.fromEntries(keys.map((key) => [key, undefined]));
@@ -221,53 +121,28 @@ function tlsModeValues({ tls: mode, "tls-cert": cert }: Options): TomlTable {
   if (mode && cert)
     throw new EngineError("BAD_OPTION", `--tls ${mode} and --tls-cert exclude each other`);
   if (mode === "auto") return { ...removalOf(OWN_TLS_KEYS), auto: true };
-  if (mode === "off") return removalOf([...AUTO_TLS_KEYS, ...OWN_TLS_KEYS, ...CLIENT_TLS_KEYS]);
+  if (mode === "off")
+    return removalOf(SETTINGS.flatMap(({ section, name }) => (section === "tls" ? name : [])));
   if (mode) throw new EngineError("BAD_OPTION", `--tls is "${mode}", expected auto or off`);
   return mode === "" || cert ? removalOf(AUTO_TLS_KEYS) : {};
 }
 
-function recordsReads(word: string): boolean {
-  if (word === "on" || word === "off") return word === "on";
-  throw new EngineError("BAD_OPTION", `--record-reads is "${word}", expected on or off`);
-}
-
 function changesOf(typed: Options, judgement: Judgement): Change[] {
   const options = { ...typed };
-  for (const { option, fate } of judgement.verdicts) if (fate !== "kept") options[option] = "";
-  /** Maps an option to the setting `keys[0]`. An empty option removes that setting and its dependents in `keys`. */
-  const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): TomlTable => {
-    const given = givenIn(options, name);
-    if (given === undefined) return {};
-    if (given === "") return removalOf(keys);
-    return { [keys[0] ?? name]: read(given) };
-  };
-  const folders = (list: string): string[] =>
-    list.split(",").map((dir) => resolveDirOption("--data-dirs", dir));
-  const names = (list: string): string[] => list.split(",").map((name) => name.trim());
+  for (const { option, fate } of judgement.verdicts)
+    if (fate !== "kept") options[option as TextName] = "";
+  const plain = SETTINGS.flatMap(({ section, name, option }): Change[] => {
+    const given = option?.read && givenIn(options, option.name as TextName);
+    if (option?.read === undefined || given === undefined) return [];
+    const removed = [name, ...(option.dependents ?? [])];
+    return [[section, given === "" ? removalOf(removed) : { [name]: option.read(given) }]];
+  });
   return [
-    ["node", value("zone", String, "zone")],
-    ["data", value("data-dirs", folders, "dirs", "useOwnDir")],
-    ["s3", value("s3-domain", String, "domain")],
-    ["s3", value("s3-public-url", String, "publicUrl")],
-    ["s3", value("website-domain", String, "websiteDomain")],
     // `portsOf` opens the port.
     ["listen", givenIn(options, "website-port") === "" ? removalOf(["website"]) : {}],
-    [
-      "listen",
-      value("public-certs", (list) => names(list).map((dir) => resolve(dir)), "publicCerts"),
-    ],
-    ["cluster", value("log-origin", String, "origin")],
-    ["log", value("log-kind", (kind) => isRekorKind(kind) || undefined, "rekor")],
     ...tokenChangesOf(options, judgement),
-    ["listen", value("local-users", names, "localUsers")],
-    ["listen", value("proxies", names, "proxies")],
-    ["requests", value("record-reads", recordsReads, "reads")],
     ["tls", tlsModeValues(options)],
-    ["tls", value("tls-names", names, "names")],
-    ["tls", value("tls-cert", resolve, "cert", "clientCert", "clientKey")],
-    ["tls", value("tls-key", resolve, "key")],
-    ["tls", value("tls-ca", resolve, "ca")],
-    ["tls", value("tls-client-ca", resolve, ...CLIENT_CA_KEYS)],
+    ...plain,
   ];
 }
 

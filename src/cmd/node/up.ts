@@ -10,6 +10,9 @@ import { EngineError } from "../../engine/base/errors.ts";
 import type { Cluster } from "../../engine/config/cluster-file.ts";
 import { CLUSTER_FILE, readCluster } from "../../engine/config/cluster-file.ts";
 import { PROCESS_LAYOUTS, type ProcessLayout } from "../../engine/config/process-layout.ts";
+import { isRekorKind } from "../../engine/config/settings/cluster-settings.ts";
+import { originSchema } from "../../engine/config/settings/schemas.ts";
+import { settingOption } from "../../engine/config/settings/start-options.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import type { NewClusterSpec } from "../../engine/node/directory/cluster-folder.ts";
 import { formatUpLine } from "../../engine/node/up/node-lines.ts";
@@ -25,10 +28,8 @@ import { formatTable } from "../cli/table.ts";
 import { whenAborted, whenStdinEnds } from "../cli/until-aborted.ts";
 import { UserCommand } from "../cli/user-command.ts";
 import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
-import { isRekorKind, logKindOption, logOriginOption } from "./log-kind-options.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { paranoidMaxOption } from "./run.ts";
-import { localUsersOption } from "./start-options.ts";
 
 const NODES = 3;
 /** The interval of an idle timer. Without any timer, the runtime busy-loops once all nodes have exited. */
@@ -107,9 +108,9 @@ export const upCommand = command({
       type: PROCESS_LAYOUTS,
       description: "the merge loop's process layout in a new cluster: sets merge.processes",
     },
-    localUsersOption,
-    logOriginOption,
-    logKindOption,
+    settingOption("local-users"),
+    settingOption("log-origin"),
+    settingOption("log-kind"),
   ],
   errors: [
     "NODE_RUNNING",
@@ -357,7 +358,6 @@ async function draftOf({
     ...(storagequorum === undefined ? {} : { storagequorum }),
     ...(processes === undefined ? {} : { processes }),
   };
-  const { originSchema } = await import("../../engine/config/config.ts");
   if (origin !== undefined && originSchema.parse(origin) === null)
     throw new EngineError(
       "BAD_OPTION",

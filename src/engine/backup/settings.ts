@@ -5,9 +5,10 @@
 
 import { fieldsOf, type JsonFields } from "../calls/http-answer.ts";
 import { withValues } from "../config/checked-edit.ts";
-import { ALL_TOKEN_NAMES, CLIENT_PORTS } from "../config/security-config.ts";
+import { ALL_TOKEN_NAMES } from "../config/security-config.ts";
 import { POLICY_FILE } from "../config/witness-config.ts";
 import type { ExtraSettings } from "../config/write-config.ts";
+import { CLIENT_PORTS } from "../os/descriptors.ts";
 import { isLoopback, parseEndpoint } from "../os/endpoint.ts";
 import { parsePublicKey } from "../wire/identity.ts";
 import type { Manifest } from "./repository/manifest.ts";

@@ -6,58 +6,50 @@
  */
 
 import { join, resolve } from "node:path";
-import { equalBytes, fromHex, toHex, utf8 } from "../base/bytes.ts";
+import { equalBytes, toHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { type LogId, NODE_ID_PATTERN, type NodeId, nodeId } from "../base/ids.ts";
+import type { LogId, NodeId } from "../base/ids.ts";
 import { sha256 } from "../base/sha256.ts";
-import { ZONE_PATTERN, ZONE_SYNTAX } from "../base/zones.ts";
 import type { DataConfig } from "../host/disks.ts";
-import { SCRUB_PERIOD_MS } from "../host/scrub-schedule.ts";
-import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../kv/settings.ts";
+import type { EtcdLimits } from "../kv/settings.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import type { PaxosMember as Voter } from "../paxos/cluster/cluster-map.ts";
-import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../wire/identity.ts";
+import type { VolumeLimits } from "../volume/host.ts";
+import { derivedSeed, keyPairOf, publicKeyText } from "../wire/identity.ts";
 import { BIRTH_BYTES } from "../wire/paxos-messages.ts";
 import { readDataConfig } from "./data-config.ts";
 import { readSeedFile } from "./identity-file.ts";
-import { defaultChunkLanes, defaultLanes, LANES_MAX } from "./lanes-config.ts";
-import { endpointSchema, type ListenConfig, readListen } from "./listen-config.ts";
-import { DEFAULT_LAYOUT, PROCESS_LAYOUTS, type ProcessLayout } from "./process-layout.ts";
-import { type PublishConfig, readPublishConfig } from "./publish-config.ts";
+import { defaultChunkLanes, defaultLanes } from "./lanes-config.ts";
+import { type ListenConfig, readListen } from "./listen-config.ts";
+import { readKnobs, readPublishConfig } from "./merge-config.ts";
+import type { ProcessLayout } from "./process-layout.ts";
+import type { PublishConfig } from "./publish-config.ts";
 import { type RequestsConfig, readRequestsConfig } from "./requests-config.ts";
 import { readRunning } from "./running.ts";
-import { readS3Config, type S3Config } from "./s3-config.ts";
+import { readS3Config, readWebhooks, type S3Config } from "./s3-config.ts";
 import { sealKeyOfDir } from "./seal/keys.ts";
 import { openConfig, sealConfig } from "./seal/texts.ts";
 import { readTls, type TlsFiles } from "./security-config.ts";
+import { MEMBERS_MAX } from "./settings/cluster-settings.ts";
+import { endpointSchema, hexSchema, nodeNameSchema, publicKeySchema } from "./settings/schemas.ts";
+import { settingOf } from "./settings/table.ts";
+import { readGivenValues, SettingValues } from "./settings/values.ts";
 import {
   choiceSchema,
-  durationSchema,
-  flagSchema,
   integerSchema,
   listSchema,
   type Setting,
-  sizeSchema,
   TomlFile,
-  type TomlSchema,
   type TomlSection,
-  textSchema,
 } from "./toml-section.ts";
-import { readVolumeConfig, type VolumeConfig } from "./volume-config.ts";
-import { readWebhooks, type WebhookConfig } from "./webhook-config.ts";
+import type { WebhookConfig } from "./webhook-config.ts";
 
 export const CONFIG_FILE = "config.toml";
 export const IDENTITY_FILE = "identity";
 export const LOG_KEY_FILE = "log.key";
 
-/** The member limit, far above what one primary should serve. Each member costs a link and two processes. */
-const MEMBERS_MAX = 64;
-const HISTORY_BYTES = 256 * 1_024 * 1_024;
-const HOUR_MS = 3_600_000;
-/** The scrub period for the store and the log, which are small compared with volumes and objects. */
-const ROWS_SCRUB_PERIOD_MS = 600_000;
 /** The highest voter number. It fits the 32 bits on the wire, and no cluster replaces this many members. */
 const MEMBER_NUMBER_MAX = 1_000_000;
 
@@ -90,6 +82,8 @@ export type NodeConfig = ListenConfig & {
   readonly dir: string;
   /** The cluster's 32-byte ID. */
   readonly clusterId: Uint8Array;
+  /** Whether the cluster is a restored trial. The config then lacks every outward setting. */
+  readonly isTrial: boolean;
   readonly self: MemberConfig;
   /** All members, including this node, sorted by name. */
   readonly members: readonly MemberConfig[];
@@ -110,7 +104,10 @@ export type NodeConfig = ListenConfig & {
   /** The most worker threads for S3's chunks. */
   readonly chunkLanes: number;
   readonly s3: S3Config;
-  readonly volumes: VolumeConfig;
+  readonly volumes: Pick<
+    VolumeLimits,
+    "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs" | "onOutage"
+  >;
   /** The `[data]` section as it was when the node started. */
   readonly data: DataConfig;
   readonly publish: PublishConfig;
@@ -126,29 +123,8 @@ export type NodeConfig = ListenConfig & {
   readonly etcdLimits: EtcdLimits;
   readonly scrubPeriodsMs: Readonly<Record<"store" | "log" | "volumes", number>>;
 
-  /** Every effective setting, in file order, with its origin. */
+  /** Every effective setting, with its origin. */
   readonly settings: readonly Setting[];
-};
-
-const nameSchema: TomlSchema<NodeId> = {
-  what: `a node name, ${NODE_ID_PATTERN}`,
-  parse: (value) =>
-    typeof value === "string" && NODE_ID_PATTERN.test(value) ? nodeId(value) : null,
-};
-const hexSchema = (bytes: number): TomlSchema<Uint8Array> => ({
-  what: `${bytes} bytes in lower-case hex`,
-  parse: (value) =>
-    typeof value === "string" && value.length === 2 * bytes ? fromHex(value) : null,
-});
-const keySchema: TomlSchema<Uint8Array> = {
-  what: "a public key, ed25519: and base64",
-  parse: (value) => {
-    try {
-      return typeof value === "string" ? parsePublicKey(value) : null;
-    } catch {
-      return null; // the caller reports the bad value, with file and line
-    }
-  },
 };
 
 /** What `config.toml` says, without the node's keys. */
@@ -186,26 +162,20 @@ export const loadSettings = async (dir: string): Promise<NodeSettings> =>
   parseNodeSettings(dir, await readConfig(dir));
 
 function settingsIn(dir: string, file: TomlFile): NodeSettings {
-  const cluster = file.root.table("cluster");
-  const clusterId = cluster.take("id", hexSchema(32));
-  const origin = cluster.takeOr(
-    "origin",
-    originSchema,
+  const given = readGivenValues(file);
+  const isTrial = given.get("cluster.trial")?.value === true;
+  const heeded = [...given].filter(([key]) => !(isTrial && settingOf(key)?.isOutward));
+  const values = new SettingValues(file, new Map(heeded));
+  const { id: clusterId, epoch, logKey: logPublicKey } = values.section("cluster");
+  const origin = values.getOr(
+    "cluster.origin",
     defaultOrigin(clusterId),
     "default: from cluster.id",
   );
-  const epoch = cluster.takeOr("epoch", integerSchema(1, Number.MAX_SAFE_INTEGER), 1);
-  const logPublicKey = cluster.take("logKey", keySchema);
-  const node = file.root.table("node");
-  const name = node.take("name", nameSchema);
-  const hasLanes = node.has("lanes");
-  const lanes = node.takeOr("lanes", integerSchema(1, LANES_MAX), defaultLanes());
-  const zone = node.maybe("zone", textSchema(ZONE_SYNTAX, ZONE_PATTERN));
-  const tls = readTls(file.root.table("tls"), dir);
-  const listening = readListen(file.root.table("listen"), tls, dir);
-  const mergeSection = file.root.table("merge");
-  const syncSection = file.root.table("sync");
-  const s3Section = file.root.table("s3");
+  const name = values.get("node.name");
+  const lanes = values.getOr("node.lanes", defaultLanes());
+  const tls = readTls(values, dir);
+  const listening = readListen(values, tls, dir);
   const memberSections = file.root.tables("member");
   if (memberSections.length > MEMBERS_MAX)
     memberSections[MEMBERS_MAX]?.refuse(
@@ -216,50 +186,17 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   checkMembers(file, members);
   const self =
     members.find((member) => member.name === name) ??
-    node.refuse("name", `is ${name}, which is not a member`);
+    values.refuse("node.name", `is ${name}, which is not a member`);
   const withRole = (role: Role): readonly NodeId[] =>
     members.filter((member) => member.roles.includes(role)).map((member) => member.name);
   const [primary] = withRole("primary");
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
-  const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
-  const mergeProcesses = mergeSection.takeOr(
-    "processes",
-    choiceSchema(...PROCESS_LAYOUTS),
-    DEFAULT_LAYOUT,
-  );
-  const witnessFile = mergeSection.maybe("witnessPolicy", textSchema("a path", /^[^\0]+$/));
-  const logSection = file.root.table("log");
-  const wantsRekor = logSection.maybe("rekor", flagSchema) === true;
-  logSection.end();
-  const syncMode = syncSection.takeOr("mode", choiceSchema("full", "delta"), "full");
-  const storeSection = file.root.table("store");
-  const historyBytes = storeSection.takeOr(
-    "historyBytes",
-    sizeSchema(0, Number.MAX_SAFE_INTEGER),
-    HISTORY_BYTES,
-  );
-  const limitOf = (name: keyof EtcdLimits, least: number, schema = integerSchema): number =>
-    storeSection.takeOr(name, schema(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
-  const etcdLimits = {
-    requestBytesMax: limitOf("requestBytesMax", 1_024, sizeSchema),
-    txnOpsMax: limitOf("txnOpsMax", 1),
-    progressMs: limitOf("progressMs", 100, durationSchema),
-  };
-  const volumesSection = file.root.table("volumes");
-  const periodSchema = durationSchema(1_000, 365 * 24 * HOUR_MS);
-  const scrubPeriodsMs = {
-    store: storeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
-    log: mergeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
-    volumes: volumesSection.takeOr("scrubPeriodMs", periodSchema, SCRUB_PERIOD_MS),
-  };
-  storeSection.end();
-  const s3 = readS3Config(s3Section);
-  const volumes = readVolumeConfig(volumesSection);
-  const data = readDataConfig(file.root.table("data"), dir);
-  const publish = readPublishConfig(dir, mergeSection, file.root.table("publish"));
-  const webhooks = readWebhooks(file.root.tables("webhook"));
-  const requests = readRequestsConfig(file.root.table("requests"));
-  for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
+  file.root.end();
+  const knobs = readKnobs(values, withRole("secondary"), withRole("storage"));
+  const witnessFile = values.get("merge.witnessPolicy");
+  const { historyBytes, scrubPeriodMs: storeScrubMs, ...etcdLimits } = values.section("store");
+  const { scrubPeriodMs: volumesScrubMs, ...volumes } = values.section("volumes");
+  const s3 = readS3Config(values);
 
   const keysOf = (pick: (member: MemberConfig) => Uint8Array): Record<string, Uint8Array> =>
     Object.fromEntries(members.map((each) => [each.name, pick(each)]));
@@ -282,17 +219,18 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   return {
     dir,
     clusterId,
+    isTrial,
     self,
     members,
     ...listening,
     tls,
     merge,
-    mergeProcesses,
+    mergeProcesses: values.get("merge.processes"),
     witnessPolicy: witnessFile === null ? null : resolve(dir, witnessFile),
-    wantsRekor,
-    zone,
+    wantsRekor: values.get("log.rekor"),
+    zone: values.get("node.zone"),
     lanes,
-    chunkLanes: hasLanes
+    chunkLanes: given.has("node.lanes")
       ? lanes
       : defaultChunkLanes(
           s3.transitBytes,
@@ -300,15 +238,19 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
         ),
     s3,
     volumes,
-    data,
-    publish,
-    webhooks,
-    requests,
-    syncMode,
+    data: readDataConfig(values, dir),
+    publish: readPublishConfig(values, dir),
+    webhooks: readWebhooks(values),
+    requests: readRequestsConfig(values),
+    syncMode: values.get("sync.mode"),
     historyBytes,
     etcdLimits,
-    scrubPeriodsMs,
-    settings: file.settings,
+    scrubPeriodsMs: {
+      store: storeScrubMs,
+      log: values.get("merge.scrubPeriodMs"),
+      volumes: volumesScrubMs,
+    },
+    settings: values.list(),
   };
 }
 
@@ -325,22 +267,16 @@ export const defaultOrigin = (clusterId: Uint8Array): string =>
 /** Derives a log's ID: the first 8 bytes of SHA-256(origin). */
 export const logIdOf = (origin: string): LogId => sha256(utf8(origin)).slice(0, 8);
 
-/** C2SP: an origin has no plus sign and no white space, since vkeys and notes use both. */
-export const originSchema = textSchema(
-  "an origin of up to 200 visible characters without +",
-  /^[\x21-\x2a\x2c-\x7e]{1,200}$/,
-);
-
 function readMember(section: TomlSection): MemberConfig {
   const member = {
-    name: section.take("name", nameSchema),
+    name: section.take("name", nodeNameSchema),
     roles: section.take("roles", listSchema(choiceSchema(...ROLES))),
     peer: section.take("peer", endpointSchema),
     log: section.take("log", endpointSchema),
     admin: section.take("admin", endpointSchema),
-    key: section.take("key", keySchema),
-    cosignerKey: section.take("cosignerKey", keySchema),
-    receiptKey: section.take("receiptKey", keySchema),
+    key: section.take("key", publicKeySchema),
+    cosignerKey: section.take("cosignerKey", publicKeySchema),
+    receiptKey: section.take("receiptKey", publicKeySchema),
     voter: readVoter(section),
   };
   if (member.roles.includes("primary") && member.roles.includes("secondary"))
@@ -383,70 +319,6 @@ function checkMembers(file: TomlFile, members: readonly MemberConfig[]): void {
     .map((member) => member.name);
   if (primaries.length > 1)
     file.refuse(0, `only one member may be the primary, not ${primaries.join(" and ")}`);
-}
-
-type Knobs = Pick<
-  MergeConfig,
-  | "backupquorum"
-  | "storagequorum"
-  | "promiseMs"
-  | "intervalMs"
-  | "cosign"
-  | "cosignWaitMs"
-  | "storageKeepMs"
-  | "failover"
->;
-
-function readKnobs(
-  section: TomlSection,
-  secondaries: readonly NodeId[],
-  storages: readonly NodeId[],
-): Knobs {
-  const duration = durationSchema(1, 365 * 24 * HOUR_MS);
-  const merge: Knobs = {
-    backupquorum: section.takeOr(
-      "backupquorum",
-      integerSchema(0, MEMBERS_MAX),
-      Math.min(1, secondaries.length),
-    ),
-    storagequorum: section.takeOr(
-      "storagequorum",
-      integerSchema(1, MEMBERS_MAX),
-      Math.min(2, storages.length),
-    ),
-    promiseMs: section.takeOr("promiseMs", duration, 60_000),
-    intervalMs: section.takeOr("intervalMs", duration, 50),
-    cosign: section.takeOr("cosign", choiceSchema("prefer", "require"), "prefer"),
-    cosignWaitMs: section.takeOr("cosignWaitMs", duration, 200),
-    storageKeepMs: section.takeOr("storageKeepMs", duration, HOUR_MS),
-    failover: section.takeOr("failover", choiceSchema("off", "auto"), "off"),
-  };
-  if (merge.backupquorum > secondaries.length)
-    throw new EngineError(
-      "MERGE_QUORUM_IMPOSSIBLE",
-      `backupquorum is ${merge.backupquorum}, and there are ${secondaries.length} secondaries (${secondaries.join(", ")})`,
-    );
-  if (storages.length === 0)
-    section.refuse("storagequorum", "has nothing to count: no member has the role storage");
-  if (merge.storagequorum > storages.length)
-    section.refuse(
-      "storagequorum",
-      `is ${merge.storagequorum}, and there are ${storages.length} storage nodes (${storages.join(", ")})`,
-    );
-  // New log entries are rejected once the oldest pending one has waited half of `promiseMs`, so a merge
-  // round must take much less than that.
-  const roundMs = merge.intervalMs + merge.cosignWaitMs;
-  if (roundMs * 4 > merge.promiseMs)
-    section.refuse(
-      "promiseMs",
-      `is ${merge.promiseMs}: expected at least 4 × (intervalMs + cosignWaitMs) = ${roundMs * 4}`,
-    );
-  if (merge.storageKeepMs < merge.promiseMs)
-    section.refuse(
-      "storageKeepMs",
-      `is ${merge.storageKeepMs}, less than promiseMs, ${merge.promiseMs}`,
-    );
-  return merge;
 }
 
 function checkKey(file: TomlFile, seed: Uint8Array, self: MemberConfig): void {

@@ -4,36 +4,30 @@
 import { join, resolve } from "node:path";
 import { DATA_DIRS_MAX, DATA_FOLDERS, type DataConfig } from "../host/disks.ts";
 import { checkedEdit } from "./checked-edit.ts";
-import {
-  flagSchema,
-  listSchema,
-  type TomlSection,
-  textSchema,
-  tomlHeaderIn,
-  tomlKeyIn,
-} from "./toml-section.ts";
+import type { SettingValues } from "./settings/values.ts";
+import { tomlHeaderIn, tomlKeyIn } from "./toml-section.ts";
 
 const isWithin = (path: string, dir: string): boolean => join(path, "/").startsWith(join(dir, "/"));
 
-export function readDataConfig(section: TomlSection, dir: string): DataConfig {
-  const listed =
-    section.maybe("dirs", listSchema(textSchema("a path", /^[^\p{Cc}]{1,1000}$/u))) ?? [];
-  const dirs = listed.map((each) => resolve(dir, each));
+export function readDataConfig(values: SettingValues, dir: string): DataConfig {
+  const dirs = (values.get("data.dirs") ?? []).map((each) => resolve(dir, each));
   if (dirs.length > DATA_DIRS_MAX)
-    section.refuse("dirs", `has ${dirs.length} directories: at most ${DATA_DIRS_MAX}`);
+    values.refuse("data.dirs", `has ${dirs.length} directories: at most ${DATA_DIRS_MAX}`);
   const own = DATA_FOLDERS.map((folder) => resolve(dir, folder));
   for (const [at, path] of dirs.entries()) {
     if (path === resolve(dir))
-      section.refuse("dirs", `has the node's own directory, ${path}: list only the further ones`);
-    if (dirs.indexOf(path) < at) section.refuse("dirs", `has ${path} twice`);
+      values.refuse(
+        "data.dirs",
+        `has the node's own directory, ${path}: list only the further ones`,
+      );
+    if (dirs.indexOf(path) < at) values.refuse("data.dirs", `has ${path} twice`);
     const outer = [...own, ...dirs.toSpliced(at, 1)].find((each) => isWithin(path, each));
     if (outer !== undefined && !dirs.slice(at + 1).includes(path))
-      section.refuse("dirs", `has ${path}, which is part of ${outer}`);
+      values.refuse("data.dirs", `has ${path}, which is part of ${outer}`);
   }
-  const useOwnDir = section.maybe("useOwnDir", flagSchema) ?? true;
+  const useOwnDir = values.get("data.useOwnDir");
   if (!useOwnDir && dirs.length === 0)
-    section.refuse("useOwnDir", "is false, and data.dirs names no other directory");
-  section.end();
+    values.refuse("data.useOwnDir", "is false, and data.dirs names no other directory");
   return { dirs, useOwnDir };
 }
 

@@ -3,7 +3,7 @@
  * `config.toml` (docs/configuration.md).
  */
 import { resolve } from "node:path";
-import { listSchema, type TomlSchema, type TomlSection, textSchema } from "./toml-section.ts";
+import type { TomlSchema } from "./toml-section.ts";
 
 /** A directory or bucket to which the log is published. `name` is its text in the config. */
 export type PublishTarget = { readonly name: string } & (
@@ -42,28 +42,3 @@ export const endpointUrlSchema: TomlSchema<string> = {
       : null,
   isSecret: true,
 };
-
-export function readPublishConfig(
-  dir: string,
-  merge: TomlSection,
-  section: TomlSection,
-): PublishConfig {
-  const targetSchema: TomlSchema<PublishTarget> = {
-    what: TARGET_SYNTAX,
-    parse: (value) => (typeof value === "string" ? parseTarget(value, dir) : null),
-  };
-  const word = textSchema("visible ASCII characters", /^[!-~]{1,1024}$/);
-  const targets = merge.maybe("publish", listSchema(targetSchema)) ?? [];
-  if (new Set(targets.map(({ name }) => name)).size < targets.length)
-    merge.refuse("publish", "lists a target twice");
-  const s3 = {
-    endpoint: section.maybe("endpoint", endpointUrlSchema),
-    region: section.maybe("region", word),
-    accessKey: section.maybe("accessKey", word),
-    secretKey: section.maybe("secretKey", { ...word, isSecret: true }),
-  };
-  if ((s3.accessKey === null) !== (s3.secretKey === null))
-    section.refuse("accessKey", "and secretKey must be set together");
-  section.end();
-  return { targets, s3 };
-}

@@ -5,24 +5,18 @@
  */
 
 import { readFileSync, statSync } from "node:fs";
-import { isIP } from "node:net";
 import { resolve } from "node:path";
-import { EngineError } from "../base/errors.ts";
+import { EngineError, type EngineErrorOptions } from "../base/errors.ts";
 import { decodeText } from "../base/text.ts";
 import type { AdminAccess } from "../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
+import { CLIENT_PORTS } from "../os/descriptors.ts";
 import { type Endpoint, endpointText, isWildcard } from "../os/endpoint.ts";
 import { pathErrorOf } from "../os/path-errors.ts";
 import { autoTlsPaths } from "./auto-tls-files.ts";
 import { openText } from "./seal/texts.ts";
-import {
-  choiceSchema,
-  durationSchema,
-  flagSchema,
-  listSchema,
-  type TomlSection,
-  textSchema,
-} from "./toml-section.ts";
+import { DAY_MS, tokenSchema } from "./settings/schemas.ts";
+import type { SettingValues } from "./settings/values.ts";
 
 export type NodeTokens = {
   /** The token with full access. It is required if the admin port is not on loopback. */
@@ -39,8 +33,6 @@ export type NodeTokens = {
   readonly oldLogToken: string | null;
   readonly oldJoinToken: string | null;
 };
-
-export const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
 
 /** The settings of a node that issues its own certificate. */
 export type AutoTls = {
@@ -66,12 +58,6 @@ export type TlsFiles = {
   /** Whether any verified client certificate has full access to the etcd port, without a token. */
   readonly clientCertAuth: boolean;
 };
-
-const tokenForm = {
-  ...textSchema("16 to 256 visible characters", /^[\x21-\x7e]{16,256}$/),
-  isSecret: true,
-};
-const pathSchema = textSchema("the path of a PEM file", /^\P{Cc}{1,4096}$/u);
 
 export const OLD_TOKEN_NAMES = {
   adminToken: "oldAdminToken",
@@ -107,25 +93,27 @@ export function tokensInFile(
   const lines = text.trim().split(/\s*[\r\n]\s*/);
   // A generated token may begin with any character, so a file's only line is never a comment.
   const isComment = (line: string): boolean => lines.length > 1 && line.startsWith("#");
-  const [token, ...older] = lines.filter((line) => !isComment(line)).map(tokenForm.parse);
+  const [token, ...older] = lines.filter((line) => !isComment(line)).map(tokenSchema.parse);
   return token == null || older.length > 1 || older.includes(null)
-    ? `must have a line of ${tokenForm.what}, as \`openssl rand -hex 32\` prints`
+    ? `must have a line of ${tokenSchema.what}, as \`openssl rand -hex 32\` prints`
     : [token, older[0] ?? null];
 }
 
 export function readTokens(
-  listen: TomlSection,
+  values: SettingValues,
   dir: string,
 ): NodeTokens & { tokenFiles: string[] } {
   const tokens = Object.fromEntries(
-    ALL_TOKEN_NAMES.map((name) => [name, listen.maybe(name, tokenForm)]),
+    ALL_TOKEN_NAMES.map((name) => [name, values.get(`listen.${name}`)]),
   ) as Record<keyof NodeTokens, string | null>;
+  const refuse = (name: string, detail: string, advice?: EngineErrorOptions): never =>
+    values.refuse(`listen.${name}`, detail, advice);
   const tokenFiles: string[] = [];
   for (const name of TOKEN_NAMES) {
-    const file = listen.maybe(`${name}File`, textSchema("a path", /^\P{Cc}{1,4096}$/u));
+    const file = values.get(`listen.${name}File`);
     if (file === null) continue;
     if ((tokens[name] ?? tokens[OLD_TOKEN_NAMES[name]]) !== null)
-      listen.refuse(
+      refuse(
         `${name}File`,
         `takes the place of listen.${name} and listen.${OLD_TOKEN_NAMES[name]}`,
       );
@@ -137,23 +125,23 @@ export function readTokens(
     const found = tokensInFile(path, (cause) => {
       advice.cause = cause;
     });
-    if (typeof found === "string") return listen.refuse(`${name}File`, `${path} ${found}`, advice);
+    if (typeof found === "string") return refuse(`${name}File`, `${path} ${found}`, advice);
     [tokens[name], tokens[OLD_TOKEN_NAMES[name]]] = found;
     tokenFiles.push(path);
   }
   for (const name of TOKEN_NAMES)
     if (tokens[name] === null && tokens[OLD_TOKEN_NAMES[name]] !== null)
-      listen.refuse(OLD_TOKEN_NAMES[name], `needs listen.${name}`);
+      refuse(OLD_TOKEN_NAMES[name], `needs listen.${name}`);
   if (tokens.readToken !== null && tokens.adminToken === null)
-    listen.refuse("readToken", "needs listen.adminToken, without which everything is allowed");
+    refuse("readToken", "needs listen.adminToken, without which everything is allowed");
   for (const read of ["readToken", "oldReadToken"] as const) {
     if (tokens[read] === null) continue;
     for (const admin of ["adminToken", "oldAdminToken"] as const)
       if (tokens[admin] === tokens[read])
-        listen.refuse(read, `equals listen.${admin}, so it would not be read-only`);
+        refuse(read, `equals listen.${admin}, so it would not be read-only`);
     for (const log of ["logToken", "oldLogToken"] as const)
       if (tokens[log] === tokens[read])
-        listen.refuse(log, `equals listen.${read}, which would then not be read-only`);
+        refuse(log, `equals listen.${read}, which would then not be read-only`);
   }
   return { ...tokens, tokenFiles };
 }
@@ -186,63 +174,45 @@ export const tokenRotations = (tokens: Partial<NodeTokens>) =>
     return token == null || old == null ? [] : { setting: OLD_TOKEN_NAMES[name], token, old };
   });
 
-const DAY_MS = 86_400_000;
 const NAMES_COUNT_MAX = 100;
-/** Twice the longest lifetime is the longest validity that Apple's systems accept, which is 825 days. */
-const lifetimeSchema = durationSchema(6_000, 400 * DAY_MS);
 
-/** Returns a host name or an IP address as a certificate has it, or null if it is neither. */
-export function certifiableName(text: string): string | null {
-  const name = text.toLowerCase().replace(/^\[(.*)\]$|\.$/, "$1");
-  if (isIP(name) === 6) return URL.parse(`http://[${name}]`)?.hostname.slice(1, -1) ?? null;
-  const isName = /^(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}$/.test(name) && name.length <= 253;
-  return isName ? name : null;
-}
-
-function readAutoTls(section: TomlSection): AutoTls | null {
-  const isOn = section.maybe("auto", flagSchema) ?? false;
-  const names = section.maybe(
-    "names",
-    listSchema({
-      what: "a host name or an IP address, without a port",
-      parse: (value) => (typeof value === "string" ? certifiableName(value) : null),
-    }),
-  );
-  const lifetimeMs = section.maybe("lifetimeMs", lifetimeSchema);
+function readAutoTls(values: SettingValues): AutoTls | null {
+  const { auto: isOn, names, lifetimeMs } = values.section("tls");
   if (!isOn && (names ?? lifetimeMs) !== null)
-    section.refuse(names === null ? "lifetimeMs" : "names", "needs tls.auto (--tls auto)");
+    values.refuse(names === null ? "tls.lifetimeMs" : "tls.names", "needs tls.auto (--tls auto)");
   if (names !== null && names.length > NAMES_COUNT_MAX)
-    section.refuse("names", `has ${names.length} names, expected up to ${NAMES_COUNT_MAX}`);
+    values.refuse("tls.names", `has ${names.length} names, expected up to ${NAMES_COUNT_MAX}`);
   return isOn ? { names: names ?? [], lifetimeMs: lifetimeMs ?? 90 * DAY_MS } : null;
 }
 
 /** Reads the `[tls]` section. Returns null if it is missing or empty. */
-export function readTls(section: TomlSection, dir: string): TlsFiles | null {
-  const pathOf = (name: string): string | null => {
-    const path = section.maybe(name, pathSchema);
-    return path === null ? null : resolve(dir, path);
-  };
-  const auto = readAutoTls(section);
+export function readTls(values: SettingValues, dir: string): TlsFiles | null {
+  const section = values.section("tls");
+  const { clientCaPorts: ports, clientCertAuth } = section;
+  const pathOf = (name: "cert" | "key" | "ca" | `client${"Cert" | "Key" | "Ca"}`): string | null =>
+    section[name] && resolve(dir, section[name]);
+  const auto = readAutoTls(values);
   const given = { cert: pathOf("cert"), key: pathOf("key"), ca: pathOf("ca") };
   for (const [name, path] of Object.entries(given))
-    if (auto !== null && path !== null) section.refuse(name, "and tls.auto exclude each other");
+    if (auto !== null && path !== null)
+      values.refuse(`tls.${name}`, "and tls.auto exclude each other");
   const { cert, key, ca } = auto === null ? given : autoTlsPaths(dir);
   const [clientCert, clientKey] = [pathOf("clientCert"), pathOf("clientKey")];
   const clientCa = pathOf("clientCa");
-  const ports = section.maybe("clientCaPorts", listSchema(choiceSchema(...CLIENT_PORTS)));
-  const clientCertAuth = section.maybe("clientCertAuth", flagSchema) ?? false;
-  section.end();
   if (clientCertAuth && (clientCa === null || ports?.includes("etcd") === false))
-    section.refuse("clientCertAuth", "needs tls.clientCa for the etcd port");
-  if (ports !== null && clientCa === null) section.refuse("clientCaPorts", "needs tls.clientCa");
+    values.refuse("tls.clientCertAuth", "needs tls.clientCa for the etcd port");
+  if (ports !== null && clientCa === null) values.refuse("tls.clientCaPorts", "needs tls.clientCa");
   if ((clientCert === null) !== (clientKey === null))
-    section.refuse(
-      clientCert === null ? "clientCert" : "clientKey",
+    values.refuse(
+      clientCert === null ? "tls.clientCert" : "tls.clientKey",
       "is missing: set both or none",
     );
   if ((cert ?? key ?? ca ?? clientCert ?? clientCa) === null) return null;
   if (cert === null || key === null)
-    return section.refuse(cert === null ? "cert" : "key", "is missing: TLS needs cert and key");
+    return values.refuse(
+      cert === null ? "tls.cert" : "tls.key",
+      "is missing: TLS needs cert and key",
+    );
   const client = { clientCert: clientCert ?? cert, clientKey: clientKey ?? key };
   const clientCaPorts = clientCa === null ? [] : (ports ?? CLIENT_PORTS);
   const trust = { clientCa, clientCaPorts, clientCertAuth };
@@ -252,14 +222,17 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
 const PUBLIC_CERTS_MAX = 32;
 
 /** Reads `listen.publicCerts`, as absolute paths. */
-export function readPublicCerts(listen: TomlSection, tls: TlsFiles | null, dir: string): string[] {
-  const folderSchema = textSchema("the path of a folder", /^\P{Cc}{1,4096}$/u);
-  const folders = listen.maybe("publicCerts", listSchema(folderSchema)) ?? [];
+export function readPublicCerts(
+  values: SettingValues,
+  tls: TlsFiles | null,
+  dir: string,
+): string[] {
+  const folders = values.get("listen.publicCerts") ?? [];
   if (folders.length > 0 && tls === null)
-    listen.refuse("publicCerts", "needs a certificate of the node's own too (--tls auto)");
+    values.refuse("listen.publicCerts", "needs a certificate of the node's own too (--tls auto)");
   if (folders.length > PUBLIC_CERTS_MAX)
-    listen.refuse(
-      "publicCerts",
+    values.refuse(
+      "listen.publicCerts",
       `has ${folders.length} folders, expected up to ${PUBLIC_CERTS_MAX}`,
     );
   return folders.map((folder) => resolve(dir, folder));

@@ -1,7 +1,6 @@
 /**
  * A strict TOML reader. Each key is consumed once by the code that knows it, and a leftover key is
- * BAD_CONFIG with the file, line and key. Each setting records where its value came from, for
- * `config show --origin`. Knows nothing about what the settings mean.
+ * BAD_CONFIG with the file, line and key. Knows nothing about what the settings mean.
  */
 
 import { EngineError, type EngineErrorOptions } from "../base/errors.ts";
@@ -14,7 +13,7 @@ const LINES_TRIED_MAX = 2_000;
  * One effective setting. `origin` is a location such as `config.toml:12`, or explains where the
  * value comes from.
  */
-export type Setting = { readonly key: string; readonly value: string; readonly origin: string };
+export type Setting = { readonly key: string; readonly value: unknown; readonly origin: string };
 
 /** The schema of a value. `parse` returns null if the value does not match. */
 export type TomlSchema<T> = {
@@ -78,9 +77,8 @@ export const tomlHeaderIn = (line: string): string | null =>
 export const tomlKeyIn = (line: string): string | null =>
   /^\s*["']?([^\s"'=[#]+)["']?\s*=/.exec(line)?.[1] ?? null;
 
-/** A parsed TOML file. `settings` records its keys in the order in which they are read. */
+/** A parsed TOML file. */
 export class TomlFile {
-  readonly settings: Setting[] = [];
   /** The file's path, for error messages. */
   readonly file: string;
   readonly root: TomlSection;
@@ -98,6 +96,11 @@ export class TomlFile {
       `${this.file}${line > 0 ? `:${line}` : ""}: ${detail}`,
       advice,
     );
+  }
+
+  /** A line's place, such as `config.toml:12`. */
+  placeOf(line: number): string {
+    return `${baseName(this.file)}:${line}`;
   }
 
   /** Line number of the `count`-th (from 0) header `[name]` or `[[name]]`; 0 if there is none. */
@@ -136,19 +139,7 @@ export class TomlSection {
 
   /** The value of a required key. */
   take<T>(key: string, schema: TomlSchema<T>): T {
-    const value = this.maybe(key, schema);
-    return (
-      value ??
-      this.file.refuse(this.header, `${this.label(key)} is missing: expected ${schema.what}`)
-    );
-  }
-
-  /** The value of a key, or the fallback; `why` is shown as the origin of the fallback. */
-  takeOr<T>(key: string, schema: TomlSchema<T>, fallback: T, why = "default"): T {
-    const value = this.maybe(key, schema);
-    if (value !== null) return value;
-    this.file.settings.push({ key: this.label(key), value: JSON.stringify(fallback), origin: why });
-    return fallback;
+    return this.takeWithLine(key, schema).value;
   }
 
   /** Whether the file sets a key that has not been taken yet. */
@@ -157,7 +148,13 @@ export class TomlSection {
   }
 
   maybe<T>(key: string, schema: TomlSchema<T>): T | null {
-    if (!this.left.has(key)) return null;
+    return this.has(key) ? this.take(key, schema) : null;
+  }
+
+  /** The value of a required key, with its line and what the file has there. */
+  takeWithLine<T>(key: string, schema: TomlSchema<T>): { value: T; raw: unknown; line: number } {
+    if (!this.has(key))
+      this.file.refuse(this.header, `${this.label(key)} is missing: expected ${schema.what}`);
     const raw = this.left.get(key);
     this.left.delete(key);
     const line = this.file.keyLine(this.header, key);
@@ -167,12 +164,7 @@ export class TomlSection {
         line,
         `${this.label(key)} is ${schema.isSecret === true ? '"…"' : JSON.stringify(raw)}: expected ${schema.what}`,
       );
-    this.file.settings.push({
-      key: this.label(key),
-      value: JSON.stringify(raw),
-      origin: `${baseName(this.file.file)}:${line}`,
-    });
-    return value;
+    return { value, raw, line };
   }
 
   /** A subtable; empty if it is not in the file. */

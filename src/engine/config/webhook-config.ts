@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { WEBHOOKS_MAX } from "../s3/metadata/feed/schema.ts";
-import { type TomlSchema, type TomlSection, textSchema } from "./toml-section.ts";
+import { type TomlSchema, textSchema } from "./toml-section.ts";
 
 export type WebhookConfig = {
   readonly name: string;
@@ -16,8 +16,8 @@ export type WebhookConfig = {
 export const WEBHOOK_VARIABLES =
   /^MINIO_((NOTIFY|AUDIT)_WEBHOOK_(ENABLE|ENDPOINT|AUTH_TOKEN)|AUDIT_WEBHOOK_BATCH_SIZE)(_|$)/;
 
-const nameSchema = textSchema("1 to 64 letters, digits, _, . or -", /^[\w.-]{1,64}$/);
-export const endpointSchema: TomlSchema<string> = {
+export const webhookNameSchema = textSchema("1 to 64 letters, digits, _, . or -", /^[\w.-]{1,64}$/);
+export const webhookUrlSchema: TomlSchema<string> = {
   what: "an http:// or https:// URL without credentials",
   parse: (value) =>
     typeof value === "string" &&
@@ -25,26 +25,11 @@ export const endpointSchema: TomlSchema<string> = {
     URL.canParse(value)
       ? value
       : null,
-  isSecret: true,
 };
-export const tokenSchema = {
-  ...textSchema("a token, or a scheme and a token", /^([!-~]{1,64} )?[!-~]{1,4096}$/),
-  isSecret: true,
-};
-
-export function readWebhooks(sections: readonly TomlSection[]): WebhookConfig[] {
-  sections[WEBHOOKS_MAX]?.refuse("name", `is one too many: at most ${WEBHOOKS_MAX} webhooks`);
-  const names = new Set<string>();
-  return sections.map((section) => {
-    const name = section.take("name", nameSchema);
-    if (names.has(name)) section.refuse("name", `is ${name}, like that of another webhook`);
-    names.add(name);
-    const endpoint = section.take("endpoint", endpointSchema);
-    const authToken = section.maybe("authToken", tokenSchema);
-    section.end();
-    return { name, endpoint, authToken };
-  });
-}
+export const webhookTokenSchema = textSchema(
+  "a token, or a scheme and a token",
+  /^([!-~]{1,64} )?[!-~]{1,4096}$/,
+);
 
 /** The webhooks that MinIO's variables enable. One without a suffix has the name `_`. Throws BAD_OPTION. */
 export function webhooksFromVariables(
@@ -64,9 +49,9 @@ export function webhooksFromVariables(
     checked(variable, textSchema("on or off", /^(1|t|true|on|enabled)$/i));
     const [token, batch] = [`${start}AUTH_TOKEN${suffix}`, `${start}BATCH_SIZE${suffix}`];
     return {
-      name: checked(variable, nameSchema, suffix.slice(1) || "_"),
-      endpoint: checked(`${start}ENDPOINT${suffix}`, endpointSchema),
-      authToken: env[token] ? checked(token, tokenSchema) : null,
+      name: checked(variable, webhookNameSchema, suffix.slice(1) || "_"),
+      endpoint: checked(`${start}ENDPOINT${suffix}`, webhookUrlSchema),
+      authToken: env[token] ? checked(token, webhookTokenSchema) : null,
       batchCount: env[batch] ? Number(checked(batch, textSchema("a count", /^[1-9]\d*$/))) : 1,
     };
   });
@@ -76,3 +61,10 @@ export function webhooksFromVariables(
     `${webhooks.length} webhooks are enabled: at most ${WEBHOOKS_MAX}`,
   );
 }
+
+/** The webhooks of this process's variables. A trial has none, since its shell may be that of its source. */
+export const variableWebhooksOf = (
+  { isTrial }: { readonly isTrial: boolean },
+  purpose?: "NOTIFY" | "AUDIT",
+): ReturnType<typeof webhooksFromVariables> =>
+  isTrial ? [] : webhooksFromVariables(process.env, purpose);

@@ -4,7 +4,7 @@
  * for peers' connections, volume files and chunks being written, and the rest for everything else.
  */
 
-const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
+export const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
 export type ClientPort = (typeof CLIENT_PORTS)[number];
 
 /** The descriptors per client. An S3 client may also hold a chunk file, and an NBD client a link to the owner. */

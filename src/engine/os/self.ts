@@ -41,18 +41,6 @@ export const helperEnvironment = (heapHintBytes = HEAP_HINT_BYTES): Environment 
   BUN_JSC_forceRAMSize: String(heapHintBytes),
 });
 
-/** The variables of `node run` that describe one node. */
-const NODE_VARIABLE =
-  /^CAIRN_(SINGLE|NAME|PEERS|LISTEN|CONSOLE|ZONE|DATA_DIRS|CONFIG|NO_VOTE|TLS_\w+|S3_BUCKETS|S3_KUBERNETES_AUDIENCE|S3_IDENTITIES(_FILE)?|S3_\w+_KEY(_FILE)?|(SECRET|(ADMIN|READ|LOG)_TOKEN)(_FILE)?)$/;
-
-/** The environment for the nodes of a local cluster, which take their settings from their directories. */
-export const daemonEnvironment = (): Environment =>
-  Object.fromEntries(
-    Object.entries({ ...runtimeSettings(), ...plainEnvironment() }).filter(
-      ([name]) => !NODE_VARIABLE.test(name),
-    ),
-  );
-
 /**
  * The environment for the merge's processes. The runtime has the system kill each of them when its
  * parent dies, also one that is stopped or in the middle of a long run.

@@ -1,7 +1,8 @@
 /** Only a named proxy, or a member's relay, can name another client than itself. */
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
-import { proxyRangesOf, proxySchema } from "../../../src/engine/config/requests-config.ts";
+import { proxyRangesOf } from "../../../src/engine/config/requests-config.ts";
+import { proxySchema } from "../../../src/engine/config/settings/schemas.ts";
 import {
   forwardedClient,
   relayedClient,

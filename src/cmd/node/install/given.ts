@@ -1,13 +1,15 @@
 /**
  * What the operator gives `cairn node install`, as the service's variables and tokens.
  */
+
 import { fstatSync, readSync } from "node:fs";
 import { resolve } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
+import { envVariableOf } from "../../../engine/base/option-variable.ts";
 import { decodeText } from "../../../engine/base/text.ts";
 import { SETTINGS_DIR, type Variables } from "../../../engine/operations/install/choices.ts";
 import { KEY_FILE_LIMIT, readBytes, readStream } from "../../../engine/os/read-whole.ts";
-import { type Context, envVariableOf, type OptionSpec } from "../../cli/spec.ts";
+import type { Context, OptionSpec } from "../../cli/spec.ts";
 import { serviceOptions } from "./options.ts";
 
 const STDIN = 0;

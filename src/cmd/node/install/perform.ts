@@ -6,6 +6,7 @@ import { chmodSync, chownSync, mkdirSync, readFileSync, statSync } from "node:fs
 import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { unreachable } from "../../../engine/base/invariant.ts";
+import { envVariableOf } from "../../../engine/base/option-variable.ts";
 import { shellQuote } from "../../../engine/base/text.ts";
 import { advertisedUrl, urlOf } from "../../../engine/config/security-config.ts";
 import { FIXED_PORTS } from "../../../engine/node/directory/cluster-folder.ts";
@@ -14,7 +15,6 @@ import type { InstallStep } from "../../../engine/operations/install/steps.ts";
 import { endpointText, isLoopback, isWildcard } from "../../../engine/os/endpoint.ts";
 import { replaceFile } from "../../../engine/os/replace-file.ts";
 import { commandLineOf } from "../../cli/refusal.ts";
-import { envVariableOf } from "../../cli/spec.ts";
 import { mistypedVariables } from "../mistyped-variables.ts";
 import { runOptions } from "../run.ts";
 import { isRoot } from "../unit.ts";

@@ -7,6 +7,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { NODE_ID_PATTERN } from "../../../engine/base/ids.ts";
+import { envVariableOf } from "../../../engine/base/option-variable.ts";
 import {
   callAdminPort,
   catchEngineError,
@@ -40,7 +41,6 @@ import { mustAllowSealing } from "../../../engine/operations/join/protection.ts"
 import { lockOwner } from "../../../engine/os/lock.ts";
 import { random } from "../../../engine/os/random.ts";
 import { selfCommand } from "../../../engine/os/self.ts";
-import { envVariableOf } from "../../cli/spec.ts";
 import { unitText } from "../unit.ts";
 import { variablesIn, withVariables } from "../variables-file.ts";
 import { askSecret, type Given, readGiven, SECRET_FORM } from "./given.ts";

@@ -2,10 +2,12 @@
  * Seals and opens the text of a node's files. A reader accepts a secret in either form, so an interrupted
  * change loses nothing, and an operator can still put a plain file or token in place.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { isObject } from "../../base/shape.ts";
 import { readText, type SizeLimit } from "../../os/read-whole.ts";
 import { STRING_OR_COMMENT } from "../checked-edit.ts";
+import { settingOf } from "../settings/table.ts";
 import { parseToml } from "../toml-section.ts";
 import { findSealKey } from "./keys.ts";
 import {
@@ -17,8 +19,6 @@ import {
   sealWord,
 } from "./words.ts";
 
-/** Matches the settings whose values are secret. A webhook's address often contains its credential. */
-export const SECRET_SETTING = /(Token|secretKey|^webhook.*endpoint|^requests\.webhook)$/;
 const PRIVATE_KEY = /-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----/gs;
 
 /** Replaces each sealed word in the text of a file by its secret. Throws SEAL_KEY or IDENTITY_CORRUPT. */
@@ -59,7 +59,7 @@ export function openConfig(path: string, text: string): string {
 }
 
 function secretsIn(value: unknown, setting: string): string[] {
-  if (typeof value === "string") return SECRET_SETTING.test(setting) ? [value] : [];
+  if (typeof value === "string") return settingOf(setting)?.isSecret ? [value] : [];
   const entries = isObject(value) || Array.isArray(value) ? Object.entries(value) : [];
   return entries.flatMap(([key, inner]) => secretsIn(inner, setting ? `${setting}.${key}` : key));
 }

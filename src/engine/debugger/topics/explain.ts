@@ -38,11 +38,9 @@ function lookUp(table: Readonly<Record<string, string>>, word: string): string[]
 }
 
 const configLines = (word: string): string[] =>
-  Object.entries(CONFIG_KEYS).flatMap(([section, keys]) =>
-    keys
-      .filter((key) => word === key || word === `${section}.${key}`)
-      .map(
-        (key) =>
-          `A real node has \`${key}\` under [${section}] in config.toml: see docs/configuration.md.`,
-      ),
-  );
+  CONFIG_KEYS.flatMap((whole) => {
+    const [section, key] = whole.split(".");
+    return word === key || word === whole
+      ? `A real node has \`${key}\` under [${section}] in config.toml: see docs/configuration.md.`
+      : [];
+  });

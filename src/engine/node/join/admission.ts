@@ -7,10 +7,11 @@ import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import { withValues } from "../../config/checked-edit.ts";
-import { readLogSeed, SERVICE_PORTS } from "../../config/config.ts";
+import { readLogSeed } from "../../config/config.ts";
 import { hasLogKey } from "../../config/log-key.ts";
 import { memberTextOf, withMember } from "../../config/member-text.ts";
 import { portableConfig } from "../../config/portable.ts";
+import { removalOf } from "../../config/settings/table.ts";
 import { witnessPolicyBytes } from "../../config/witness-config.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
@@ -31,18 +32,6 @@ import { BIRTH_BYTES } from "../../wire/paxos-messages.ts";
 import { settingsPartsOf } from "../daemon/admin/member-routes.ts";
 import type { DaemonState } from "../daemon/state.ts";
 import { type AdmissionRequest, answerJoin, type JoinWelcome, sendHello } from "./exchange.ts";
-
-/** The `[listen]` keys that are specific to a machine, and so are not passed to a joining node. */
-const OWN_KEYS = [
-  "peer",
-  "admin",
-  "log",
-  ...SERVICE_PORTS,
-  "etcdUrl",
-  "console",
-  "website",
-  "publicCerts",
-];
 
 export function joinRoute(parts: DaemonState): (request: HttpRequest) => Promise<HttpAnswer> {
   const { node } = parts.config;
@@ -159,14 +148,12 @@ async function welcomeOf(parts: DaemonState, entry: AdmissionRequest): Promise<J
     receiptKey,
     ...voter,
   });
-  const { node: sibling = {}, tls = {} } = Bun.TOML.parse(text) as Record<string, object>;
-  const without = (keys: readonly string[]) =>
-    Object.fromEntries(keys.map((each) => [each, undefined]));
-  const config = withValues(text, {
-    node: without(Object.keys(sibling)),
-    tls: without(Object.keys(tls)),
-    listen: without(OWN_KEYS),
-  });
+  const config = withValues(
+    text,
+    removalOf(
+      ({ key, owner, isInherited }) => key === "node.name" || (owner === "machine" && !isInherited),
+    ),
+  );
   const logSeed = getsLogKey(admitter, entry, node.merge.failover)
     ? readLogSeed(node.dir, node.merge.logPublicKey)
     : null;

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import { recordSettingsOf } from "../../config/requests-config.ts";
-import { type WebhookConfig, webhooksFromVariables } from "../../config/webhook-config.ts";
+import { variableWebhooksOf, type WebhookConfig } from "../../config/webhook-config.ts";
 import { toPromise } from "../../host/task.ts";
 import { lineOfAccess } from "../../requests/access-lines.ts";
 import type { RecordLinks } from "../../requests/deps.ts";
@@ -38,7 +38,7 @@ export function requestServiceOf(
           : events.warn("webhook does not take the requests", { webhook: name, reason }),
     };
   };
-  const webhooks = webhooksFromVariables(process.env, "AUDIT").map(
+  const webhooks = variableWebhooksOf(node, "AUDIT").map(
     (each): LineWebhookOptions => ({
       ...postingTo(each),
       format: "minio",

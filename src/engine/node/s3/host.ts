@@ -14,7 +14,7 @@ import { fingerprintAnswer } from "../../calls/fingerprint.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import { advertisedUrl } from "../../config/security-config.ts";
-import { webhooksFromVariables } from "../../config/webhook-config.ts";
+import { variableWebhooksOf } from "../../config/webhook-config.ts";
 import type { Host } from "../../host/host.ts";
 import { Future, futureOf, spawn, taskOf, toPromise } from "../../host/task.ts";
 import type { LogAccess } from "../../http/access.ts";
@@ -115,7 +115,7 @@ export class S3Host {
     this.hooks = hooks;
     const { backlogBytes } = divideTransitBudget(node.s3.transitBytes, node.chunkLanes);
     this.backlog = new Backlog(newSharedBacklog(backlogBytes), hooks.mark);
-    this.webhooks = openWebhooks([...node.webhooks, ...webhooksFromVariables(process.env)]);
+    this.webhooks = openWebhooks([...node.webhooks, ...variableWebhooksOf(node)]);
     this.secret = clusterSecretOf(node, () => this.table, hooks.logLine);
     this.signIn = new SignIn(REAL_PROVIDER_DEPS);
     this.gateway = new S3Gateway({

@@ -10,7 +10,8 @@ import { autoTlsPaths, readSeeds, writeAutoFile, writeSeeds } from "../../config
 import { readSecret } from "../../config/cluster-secret.ts";
 import type { NodeSettings } from "../../config/config.ts";
 import { readOpened } from "../../config/seal/texts.ts";
-import { type AutoTls, certifiableName } from "../../config/security-config.ts";
+import type { AutoTls } from "../../config/security-config.ts";
+import { certifiableName } from "../../config/settings/schemas.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import {
   AUTHORITY_SEED_BYTES,

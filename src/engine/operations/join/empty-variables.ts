@@ -8,23 +8,14 @@ type Table = Readonly<Record<string, unknown>>;
 /** Parsed TOML, by section and key. */
 type Values = Readonly<Record<string, Table>>;
 
-/** The config section and key that each security option sets. `secret-file` may set the join token instead. */
-export const SECURITY_OPTIONS = {
-  "admin-token-file": ["listen", "adminToken"],
-  "secret-file": ["listen", "adminToken"],
-  "read-token-file": ["listen", "readToken"],
-  "log-token-file": ["listen", "logToken"],
-  tls: ["tls", "auto"],
-  "tls-cert": ["tls", "cert"],
-  "tls-key": ["tls", "key"],
-  "tls-ca": ["tls", "ca"],
-  "tls-client-ca": ["tls", "clientCa"],
-} as const;
-export type SecurityOption = keyof typeof SECURITY_OPTIONS;
-
-export type EmptyVariable = { readonly option: SecurityOption; readonly variable: string };
-export type VariableVerdict = EmptyVariable & {
+/** An empty variable, with its option and the setting of that. `secret-file` may set the join token instead. */
+export type EmptyVariable = {
+  readonly option: string;
+  readonly variable: string;
   readonly section: string;
+  readonly setting: string;
+};
+export type VariableVerdict = EmptyVariable & {
   /** The key that `config.toml` has, such as `logToken` or `logTokenFile`. */
   readonly key: string;
   /** What happens to the setting. It is `overridden` if the `--config` file removes or replaces it. */
@@ -52,13 +43,12 @@ export function judgeEmptyVariables(
   const join = tokenIn(start.stored["listen"], "joinToken");
   const hasOwnAdminToken = join !== undefined && join !== admin && start.secret !== admin;
   const verdicts = empty.flatMap((each) => {
-    const [section, setting] = SECURITY_OPTIONS[each.option];
     if (each.option === "secret-file" && (start.givesAdminToken || hasOwnAdminToken))
-      return verdictOn(each, section, "joinToken", start);
+      return verdictOn(each, "joinToken", start);
     // The stored admin token is the secret, so a new secret must still replace it.
     if (each.option === "admin-token-file" && start.secret !== undefined && !hasOwnAdminToken)
       return [];
-    return verdictOn(each, section, setting, start);
+    return verdictOn(each, each.setting, start);
   });
   const sparesAdminToken = ({ option, key, fate }: VariableVerdict): boolean =>
     key.startsWith("joinToken") || (option === "admin-token-file" && fate === "kept");
@@ -69,16 +59,12 @@ export function judgeEmptyVariables(
   };
 }
 
-function verdictOn(
-  empty: EmptyVariable,
-  section: string,
-  setting: string,
-  start: Start,
-): VariableVerdict[] {
+function verdictOn(empty: EmptyVariable, setting: string, start: Start): VariableVerdict[] {
+  const { section } = empty;
   const [stored, file] = [start.stored[section] ?? {}, start.file[section] ?? {}];
   const pathKey = section === "tls" ? setting : `${setting}File`;
   const key = [pathKey, setting].find((each) => each in stored);
   if (key === undefined || file[key] !== undefined) return [];
   const isOverridden = key in file || tokenIn(file, setting) !== undefined;
-  return [{ ...empty, section, key, fate: isOverridden ? "overridden" : "kept" }];
+  return [{ ...empty, key, fate: isOverridden ? "overridden" : "kept" }];
 }
