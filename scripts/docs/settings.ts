@@ -20,7 +20,7 @@ function defaultOf({ defaultText, isRequired, default: value }: SettingEntry): s
 function rowOf(entry: SettingEntry): string {
   const scope = `${entry.owner === "cluster" ? "cluster" : "node"}${entry.isLive ? ", live" : ""}`;
   const name = entry.name.replace("*", "NAME");
-  return `| \`${name}\` | ${defaultOf(entry)} | ${scope} | ${entry.help} |`;
+  return `| \`${name}\` | ${defaultOf(entry)} | ${scope} | ${entry.help.replaceAll("](docs/", "](")} |`;
 }
 
 /** Writes each section's table into the page, below that section's heading. Throws if the page lacks one. */

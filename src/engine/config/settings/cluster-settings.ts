@@ -51,7 +51,7 @@ export const CLUSTER_SETTINGS = {
       description: "the addresses or ranges of proxies that name their clients in X-Forwarded-For",
       read: wordsIn,
     },
-    help: "The addresses and ranges of [proxies](reference/installing.md#proxies) that name their clients",
+    help: "The addresses and ranges of [proxies](docs/reference/installing.md#proxies) that name their clients",
   },
   "merge.backupquorum": {
     kind: ["cluster", "public", "restart", "inward", "ordinary"],
@@ -100,17 +100,17 @@ export const CLUSTER_SETTINGS = {
     schema: choiceSchema("off", "auto"),
     default: "off",
     defaultText: '`"off"`, but `"auto"` in a cluster that began with `--peers`',
-    help: '`"auto"` lets a secondary [promote itself](log.md#change-the-primary)',
+    help: '`"auto"` lets a secondary [promote itself](docs/log.md#change-the-primary)',
   },
   "merge.witnessPolicy": {
     kind: ["cluster", "public", "restart", "destination", "ordinary"],
     schema: textSchema("a path", /^[^\0]+$/),
-    help: "The file that lists the [witnesses](log.md#witnesses)",
+    help: "The file that lists the [witnesses](docs/log.md#witnesses)",
   },
   "merge.publish": {
     kind: ["cluster", "public", "restart", "destination", "ordinary"],
     schema: listSchema(targetSchema),
-    help: "The [targets](log.md#publish-to-a-directory-or-s3) that the primary keeps current",
+    help: "The [targets](docs/log.md#publish-to-a-directory-or-s3) that the primary keeps current",
   },
   "merge.scrubPeriodMs": {
     kind: ["cluster", "public", "restart", "inward", "ordinary"],
@@ -152,7 +152,7 @@ export const CLUSTER_SETTINGS = {
       description: "plain, or rekor for a log that only ever takes Sigstore's entries",
       read: (kind: string) => isRekorKind(kind) || undefined,
     },
-    help: "Makes an empty log a [Rekor log](sigstore.md), once every member runs with it",
+    help: "Makes an empty log a [Rekor log](docs/sigstore.md), once every member runs with it",
   },
   "store.historyBytes": {
     kind: ["cluster", "public", "live", "inward", "ordinary"],
@@ -212,7 +212,7 @@ export const CLUSTER_SETTINGS = {
     kind: ["cluster", "public", "restart", "inward", "ordinary"],
     schema: choiceSchema("all", "slaves-only"),
     default: DEFAULT_SETTINGS.gateway,
-    help: '`"slaves-only"` makes the leader [close its S3 port](reference/s3-api.md#dedicating-the-leader)',
+    help: '`"slaves-only"` makes the leader [close its S3 port](docs/reference/s3-api.md#dedicating-the-leader)',
   },
   "s3.reads": {
     kind: ["cluster", "public", "live", "inward", "ordinary"],
@@ -252,7 +252,7 @@ export const CLUSTER_SETTINGS = {
       description: "the S3 address for presigned URLs, `cairn env` and shared links",
       read: String,
     },
-    help: "[The address of S3](reference/websites.md#the-public-address) in presigned URLs, `cairn env` and shared links",
+    help: "[The address of S3](docs/reference/websites.md#the-public-address) in presigned URLs, `cairn env` and shared links",
   },
   "s3.signatureV2": {
     kind: ["cluster", "public", "live", "inward", "ordinary"],
@@ -264,7 +264,7 @@ export const CLUSTER_SETTINGS = {
     kind: ["cluster", "public", "live", "inward", "ordinary"],
     schema: sizeSchema(0, INLINE_BYTES_MAX),
     default: DEFAULT_SETTINGS.inlineBytes,
-    help: "The largest object that is [stored with its metadata](reference/s3-api.md#small-objects), up to 32768",
+    help: "The largest object that is [stored with its metadata](docs/reference/s3-api.md#small-objects), up to 32768",
   },
   "s3.gcGraceMs": {
     kind: ["cluster", "public", "live", "inward", "ordinary"],
@@ -294,7 +294,7 @@ export const CLUSTER_SETTINGS = {
     kind: ["cluster", "public", "live", "inward", "ordinary"],
     schema: integerSchema(1, Number.MAX_SAFE_INTEGER),
     default: DEFAULT_SETTINGS.changesKept,
-    help: "The backlog of a bucket's [events](reference/events.md), which go to each webhook",
+    help: "The backlog of a bucket's [events](docs/reference/events.md), which go to each webhook",
   },
   "s3.uploadExpiryMs": {
     kind: ["cluster", "public", "live", "inward", "ordinary"],
@@ -318,7 +318,7 @@ export const CLUSTER_SETTINGS = {
   "requests.webhook": {
     kind: ["cluster", "secret", "live", "destination", "ordinary"],
     schema: webhookUrlSchema,
-    help: "[A URL](reference/requests.md#webhooks) that gets the record's lines",
+    help: "[A URL](docs/reference/requests.md#webhooks) that gets the record's lines",
   },
   "requests.webhookToken": {
     kind: ["cluster", "secret", "live", "destination", "ordinary"],
@@ -328,7 +328,7 @@ export const CLUSTER_SETTINGS = {
   "webhook.*.endpoint": {
     kind: ["cluster", "secret", "live", "destination", "ordinary"],
     schema: webhookUrlSchema,
-    help: "The URL of [a webhook for events](reference/events.md). In a file, each webhook is a `[[webhook]]` table with a `name`",
+    help: "The URL of [a webhook for events](docs/reference/events.md). In a file, each webhook is a `[[webhook]]` table with a `name`",
   },
   "webhook.*.authToken": {
     kind: ["cluster", "secret", "live", "destination", "ordinary"],

@@ -53,7 +53,7 @@ const token = (help: string) =>
     schema: tokenSchema,
     help,
   }) as const;
-const OLD_TOKEN = token("Its [former value](security.md#change-a-token)");
+const OLD_TOKEN = token("Its [former value](docs/security.md#change-a-token)");
 const TOKEN_FILE = {
   kind: ["token", "public", "live", "inward", "protection"],
   schema: pathSchema(),
@@ -111,7 +111,7 @@ export const NODE_SETTINGS = {
       description: "the rack or site that the node is in",
       read: String,
     },
-    help: "The node's [rack or site](deployment.md#zones)",
+    help: "The node's [rack or site](docs/deployment.md#zones)",
   },
   "node.lanes": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
@@ -125,8 +125,8 @@ export const NODE_SETTINGS = {
   "listen.nbd": port("nbd", "The port of NBD. A node without it still holds mirrors"),
   "listen.s3": port("s3", "The port of S3. A node without it still holds chunks"),
   "listen.etcd": port("etcd", "The port of etcd's API"),
-  "listen.console": port("console", "The port of [the console](console.md). Needs `s3`"),
-  "listen.website": port("website", "The port of [websites](s3.md#websites). Needs `s3`"),
+  "listen.console": port("console", "The port of [the console](docs/console.md). Needs `s3`"),
+  "listen.website": port("website", "The port of [websites](docs/s3.md#websites). Needs `s3`"),
   "listen.websitePlain": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
     schema: flagSchema,
@@ -143,7 +143,7 @@ export const NODE_SETTINGS = {
       description: "folders with further certificates, for S3, the console and websites",
       read: (list: string) => wordsIn(list).map((dir) => resolve(dir)),
     },
-    help: "Folders with [certificates that clients get by name](reference/websites.md#public-certificates). Needs TLS",
+    help: "Folders with [certificates that clients get by name](docs/reference/websites.md#public-certificates). Needs TLS",
   },
   "listen.etcdUrl": {
     kind: ["machine", "public", "restart", "address", "ordinary"],
@@ -176,10 +176,10 @@ export const NODE_SETTINGS = {
         "users of this machine who need no credentials, besides root and the node's own; * is all",
       read: wordsIn,
     },
-    help: "[Further users](reference/access.md#other-users-of-the-machine) who need no credentials",
+    help: "[Further users](docs/reference/access.md#other-users-of-the-machine) who need no credentials",
   },
   "listen.adminToken": token(
-    "A [token](security.md#tokens) of 16 to 256 characters with full access. It is required off loopback",
+    "A [token](docs/security.md#tokens) of 16 to 256 characters with full access. It is required off loopback",
   ),
   "listen.oldAdminToken": OLD_TOKEN,
   "listen.adminTokenFile": {
@@ -222,7 +222,7 @@ export const NODE_SETTINGS = {
       value: "auto|off",
       description: "with auto, the cluster is its own authority and renews its certificates",
     },
-    help: "The node [issues its own certificate](reference/access.md#the-clusters-own-authority)",
+    help: "The node [issues its own certificate](docs/reference/access.md#the-clusters-own-authority)",
   },
   "tls.names": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
@@ -282,7 +282,7 @@ export const NODE_SETTINGS = {
       read: resolve,
       dependents: ["clientCaPorts", "clientCertAuth"],
     },
-    help: "The authorities whose [client certificates](security.md#client-certificates) are required",
+    help: "The authorities whose [client certificates](docs/security.md#client-certificates) are required",
   },
   "tls.clientCaPorts": {
     kind: ["machine", "public", "restart", "inward", "protection"],
@@ -318,7 +318,7 @@ export const NODE_SETTINGS = {
       read: (list: string) => list.split(",").map((dir) => resolveDirOption("--data-dirs", dir)),
       dependents: ["useOwnDir"],
     },
-    help: "Up to 32 directories on [further disks](deployment.md#several-disks)",
+    help: "Up to 32 directories on [further disks](docs/deployment.md#several-disks)",
   },
   "data.useOwnDir": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
@@ -331,7 +331,7 @@ export const NODE_SETTINGS = {
     schema: choiceSchema(...PROCESS_LAYOUTS),
     default: DEFAULT_LAYOUT,
     isInherited: true,
-    help: '`"separate"` gives every step [its own process](design/log.md#processes). That takes more memory and CPU time, but a step that hangs does not interrupt the others',
+    help: '`"separate"` gives every step [its own process](docs/design/log.md#processes). That takes more memory and CPU time, but a step that hangs does not interrupt the others',
   },
   "sync.mode": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
@@ -352,13 +352,13 @@ export const NODE_SETTINGS = {
     schema: bytesSchema(TRANSIT_BYTES_MIN),
     defaultText: "A third of the memory limit, at most 640 MiB",
     isInherited: true,
-    help: "The [memory for uploads and downloads](design/transfers.md), from 16 MiB",
+    help: "The [memory for uploads and downloads](docs/design/transfers.md), from 16 MiB",
   },
   "requests.bytesMax": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
     schema: sizeSchema(0, 16 * 1_024 * MIB),
     defaultText: "`128M`, or 1% of the disk if that is less",
     isInherited: true,
-    help: "The disk space of this node's [record of requests](reference/requests.md). 0 turns it off",
+    help: "The disk space of this node's [record of requests](docs/reference/requests.md). 0 turns it off",
   },
 } as const satisfies Record<string, SettingSpec>;
