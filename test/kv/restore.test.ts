@@ -5,8 +5,7 @@ import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
 import { changesAfter, changesOfVersion } from "../../src/engine/kv/api/watch.ts";
-import { type KvCommand, kvCommandCodec, kvRequestOf } from "../../src/engine/kv/commands.ts";
-import { restoreStep } from "../../src/engine/kv/etcd/import-route.ts";
+import { type KvCommand, kvRequestOf } from "../../src/engine/kv/commands.ts";
 import { ABANDONED_MS } from "../../src/engine/kv/restore.ts";
 import { currentKeyState } from "../../src/engine/kv/stored.ts";
 import { unlimitedRange } from "../../src/engine/kv/txn.ts";
@@ -42,15 +41,6 @@ const switchOf = (id: bigint, keyCount: number): KvCommand => ({
 });
 const leaseOf = (bench: Bench, key: string): bigint | undefined =>
   currentKeyState(bench.source, utf8(key))?.lease;
-
-test("a restore waits for `node finalize`, at the leader and at the node that is asked", async () => {
-  const node = new Node();
-  expect(faultOf(node.bench, beginRestore(1n, "a/"))).toBe("not-finalized");
-  const command = kvCommandCodec.encode(beginRestore(1n, "a/")).toBase64();
-  await expect(restoreStep(node.store, command)).rejects.toThrow("`cairn node finalize`");
-  node.bench.finalized();
-  expect(await restoreStep(node.store, command)).toMatchObject({ more: false });
-});
 
 test("the switch needs every key, and a repeated one changes nothing", () => {
   const bench = ready();

@@ -31,17 +31,17 @@ test("an upgraded cluster keeps the previous release's formats until the operato
   expect((await live.run("node", "finalize")).stderr).toContain("NEEDS_ANSWER");
   await eventually(
     () => formatOf(live, "table"),
-    (format) => format === 8,
+    (format) => format === 9,
   );
   await live.stopUp();
-  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([8, 8]);
+  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([9, 9]);
 
   await live.startUp();
   expect((await live.run("node", "finalize", "--yes")).stdout).toBe("the upgrade is finalized\n");
   expect((await live.run("node", "finalize")).stdout).toBe("the cluster is already finalized\n");
   expect(await awaitsFinalize(live)).toBe(false);
   await live.stopUp();
-  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([9, 9]);
+  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([10, 9]);
 }, 120_000);
 
 /** 0.5.0 founded `log-v1-waiting` and signed 100 entries. An add of one and an add of 100 still wait. */
@@ -83,5 +83,5 @@ test("a new cluster is finalized, also if it restarts before its first use", asy
   expect((await live.run("node", "finalize")).stdout).toBe("the cluster is already finalized\n");
   expect((await live.run("s3", "bucket", "create", "first")).status).toBe(0);
   await live.stopUp();
-  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([9, 9]);
+  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([10, 9]);
 }, 120_000);

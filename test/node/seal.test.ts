@@ -257,17 +257,6 @@ test("a command is not stored, and a client needs no key if the admin token is e
   });
 });
 
-test("nothing is sealed until the upgrade is finalized", async () => {
-  await using bench = await UpBench.open();
-  const dir = join(bench.folder, "a");
-  cpSync(join(ROOT, "fixtures/formats/s3-v5/a"), dir, { recursive: true });
-  for (const path of filesBelow(dir).filter((each) => each.endsWith(".gz")))
-    writeFileSync(path.slice(0, -3), Bun.gunzipSync(readFileSync(path)), { mode: 0o600 });
-  const before = textsIn(dir);
-  await expect(start(dir, { variables: { CAIRN_SEAL_KEY: KEY } })).rejects.toThrow("not finalized");
-  expect(textsIn(dir)).toEqual(before);
-});
-
 test("a change of key that fails still asks for the previous key, and any mix of files is finished", async () => {
   await using node = await prepared();
   const { dir, top } = node;

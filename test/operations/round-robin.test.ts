@@ -18,7 +18,7 @@ type Behaviour = {
   readonly error?: EngineError;
 };
 
-/** A node answers with its name, from its own replica, as one of 0.9.0 does. */
+/** A node answers with its name. */
 function clusterOf(behaviours: Record<string, Behaviour>) {
   const clock = new MadeUpCluster();
   const asked: string[] = [];
@@ -82,13 +82,4 @@ test("an abandoned write stays unknown, whatever the other nodes say", () => {
   const refusing = { error: new EngineError("PAXOS_NO_QUORUM", "") };
   const { call } = clusterOf({ a: { cutAtMs: 1, takesMs: 9_000 }, b: refusing, c: refusing });
   expect(call("POST /volumes/:name/assign", ASSIGN)).toBe("PAXOS_OUTCOME_UNKNOWN");
-});
-
-test("a node of 0.9.0 is believed only while it has a quorum", () => {
-  expect(clusterOf({}).call("GET /volumes", {}, true)).toBe("a");
-  expect(clusterOf(ALL_CUT_OFF).call("GET /volumes", {}, true)).toBe("PAXOS_NO_QUORUM");
-  const route = "DELETE /volumes/:name/snapshots/:snapshot";
-  const lacking = { error: new EngineError("NOT_FOUND", "") };
-  expect(clusterOf({ a: lacking }).call(route)).toBe("NOT_FOUND");
-  expect(clusterOf({ a: { ...lacking, cutAtMs: 100, takesMs: 200 } }).call(route)).toBe("b");
 });

@@ -87,9 +87,9 @@ test("without readers, finalizing raises only the floor's format, and lowers not
     return [clusterFormatOf(view), finalizedFormatOf(view)];
   };
   expect([[], ["a", "b"], []].map(formatsAfter)).toEqual([
-    [8, 8],
     [9, 9],
-    [9, 9],
+    [10, 10],
+    [10, 10],
   ]);
 });
 

@@ -79,7 +79,7 @@ test.each(RELEASES)(
     for (const id of cluster.ids)
       await eventually(
         () => formatOf(id),
-        (format) => format === 8,
+        (format) => format === 9,
       );
     expect(await runNew(cluster, "node", "finalize", "--yes")).toMatchObject({ status: 0 });
     await cluster.stop(...cluster.ids);
@@ -119,7 +119,7 @@ test(
   "the release before the last is refused, commands name the step, and every node can go back",
   async () => {
     await using cluster = await openRelease(RELEASES.at(-2)![1]);
-    const lostOn = await fill(cluster, "0.7.0");
+    const lostOn = await fill(cluster, "0.9.0");
     const old = cluster.programs.get("a")!;
     for (const words of [["status"], ["kv", "put", "k", "v"], ["volume", "list"], ["s3", "ls"]])
       expect((await runNew(cluster, ...words)).stderr).toContain(STEP);
@@ -150,7 +150,7 @@ test(
     for (const command of ["status", "doctor"])
       expect((await runNew(cluster, command)).stdout).toContain(`c ${STEP}`);
     const words = ["debug", "store", "get", "replicated", "cluster/format"];
-    expect(Number((await cairn([...words, "--node", cluster.path("c")])).stdout)).toBe(6);
+    expect(Number((await cairn([...words, "--node", cluster.path("c")])).stdout)).toBe(8);
     expect(cluster.isRunning("c")).toBe(true);
 
     await cluster.stop("c");

@@ -14,8 +14,16 @@ import { agrees } from "../../src/engine/debugger/scenario/compare.ts";
  */
 const CHANGED_OUTCOMES: { path: string; was: string; is: string }[] = [];
 
+/** Applies the changelog's upgrade step for saved scenarios. */
+const upgraded = (text: string): string =>
+  text
+    .replaceAll("kv cas", "kv put")
+    .replaceAll(/--expect-(?=absent|version)/g, "--if-")
+    .replaceAll(/--expect(?![\w-])/g, "--if-value")
+    .replaceAll(/(?<=kv put \S+ \S+ )expect=/g, "--if-value ");
+
 function readScenario(tree: string, path: string): string {
-  const text = readFileSync(join(tree, path), "utf8");
+  const text = upgraded(readFileSync(join(tree, path), "utf8"));
   const change = CHANGED_OUTCOMES.find((each) => each.path === path);
   if (change === undefined) return text;
   if (!text.includes(change.was)) throw new Error(`${path} can leave CHANGED_OUTCOMES`);

@@ -76,9 +76,9 @@ describe("the registry", () => {
   });
 
   test("each row of the table is a command, and its options have the command's forms", () => {
-    // Only a world has these. The tours and scenarios of 0.8.0 use them.
-    const ownVerbs = ["kv cas", "merge promote"];
-    const own = ["kv txn --expect", "kv txn --expect-absent", "kv txn --expect-revision"];
+    // Only a world has these.
+    const ownVerbs = ["merge promote"];
+    const own = ["kv txn --expect-revision"];
     const wrong = COMMANDS.filter(({ name }) => !ownVerbs.includes(name)).flatMap(
       ({ name, options = {} }) => {
         const spec = commands.find(

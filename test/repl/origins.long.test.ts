@@ -29,7 +29,7 @@ const KEYS: Service = {
   writes: (name, mark, node) => [
     `kv put ${name} v${mark} at=${node}`,
     `kv put ${name} v${mark} at=a`,
-    `kv cas ${name} v${mark} --expect-absent at=${node}`,
+    `kv put ${name} v${mark} --if-absent at=${node}`,
     `kv txn --if-absent 0 --put "${name}=v${mark}" at=${node}`,
   ],
   others: ["kv get 0 at=b start", "kv put other x start"],

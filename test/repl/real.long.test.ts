@@ -78,8 +78,8 @@ test("a secondary takes over from a lost primary, and no real key signs", async 
 test("a promotion needs the log's key, and a replacement a stopped member and a majority", () => {
   const session = open();
   session.must("start all; run 3s");
-  const promoted = session.must("log promote b");
-  expect(promoted).toContain("b has no log.key: the real command needs --key");
+  expect(session.say("log promote b")).toContain("error[NOT_FOUND]");
+  const promoted = session.must("log promote b --key log.key");
   expect(promoted).toContain("b is the primary of epoch 2");
   expect(session.say("node replace c")).toContain("error[NODE_RUNNING]");
   expect(session.say("crash b c; node replace c")).toContain("error[PAXOS_NO_QUORUM]");

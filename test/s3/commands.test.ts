@@ -2,14 +2,9 @@
 
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
-import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
-import {
-  FINALIZE_OPS,
-  PUT_FINALIZED,
-  RELEASE_FORMAT,
-} from "../../src/engine/paxos/cluster/finalized.ts";
+import { FINALIZE_OPS, RELEASE_FORMAT } from "../../src/engine/paxos/cluster/finalized.ts";
 import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
@@ -23,7 +18,7 @@ import {
   type S3Command,
 } from "../../src/engine/s3/metadata/commands.ts";
 import {
-  ACCESS_FORMAT,
+  FLOOR_S3_FORMAT,
   S3_FORMAT,
   s3FormatOf,
   uploadIdOf,
@@ -114,25 +109,12 @@ function upgraderOf(master: Master, reports: Record<string, number | "down">): F
 test("the floor's format needs no member's answer, and a newer one needs all on this release", () => {
   const master = new Master();
   const newest = RELEASE_FORMAT;
-  const reports: Parameters<typeof upgraderOf>[1] = { a: newest, b: 8, c: "down" };
+  const reports: Parameters<typeof upgraderOf>[1] = { a: newest, b: newest - 1, c: "down" };
   const upgrader = upgraderOf(master, reports);
   const require = (format?: number) => () => spawn(upgrader.require(format)).result();
   require()();
-  expect(require(S3_FORMAT)).toThrow("b runs an older one, and c does not answer");
-  expect(s3FormatOf(master.rows)).toBe(8);
-  Object.assign(reports, { b: newest, c: newest });
-  require(S3_FORMAT)();
-  expect(s3FormatOf(master.rows)).toBe(S3_FORMAT);
-});
-
-test("only a cluster whose format stops the previous release gets the newest format by itself", () => {
-  const formatAfter = (ops: readonly Op[]): number => {
-    const master = new Master();
-    addToOverlay(master.layer, 0, ops);
-    spawn(upgraderOf(master, {}).require()).result();
-    return s3FormatOf(master.rows);
-  };
-  expect([[], [PUT_FINALIZED], FINALIZE_OPS].map(formatAfter)).toEqual([8, 8, S3_FORMAT]);
+  expect(require(FLOOR_S3_FORMAT + 1)).toThrow("b runs an older one, and c does not answer");
+  expect(s3FormatOf(master.rows)).toBe(FLOOR_S3_FORMAT);
 });
 
 test("a new cluster codes its standard class from its first command on, without any member's answer", () => {
@@ -141,17 +123,6 @@ test("a new cluster codes its standard class from its first command on, without 
   addToOverlay(master.layer, 0, FINALIZE_OPS);
   spawn(upgraderOf(master, { a: "down", b: "down", c: "down" }).require()).result();
   expect(codingIn(master.rows)?.isStandardCoded).toBe(true);
-});
-
-test("a feature of the newest format is refused until the upgrade is finalized, and then asks nobody", () => {
-  const master = new Master();
-  const upgrader = upgraderOf(master, { a: "down", b: "down", c: "down" });
-  const use = () => spawn(upgrader.requireFinalized(ACCESS_FORMAT, "this")).result();
-  expect(use).toThrow("this needs a finalized upgrade");
-  expect(s3FormatOf(master.rows)).toBe(0);
-  addToOverlay(master.layer, 0, FINALIZE_OPS);
-  use();
-  expect(s3FormatOf(master.rows)).toBe(ACCESS_FORMAT);
 });
 
 test("an upload keeps its ID through each upgrade, and the format never falls", () => {

@@ -12,9 +12,9 @@ import {
   type S3Command,
 } from "../../src/engine/s3/metadata/commands.ts";
 import { encodeDated } from "../../src/engine/s3/metadata/dated.ts";
-import { S3_FORMAT } from "../../src/engine/s3/metadata/format.ts";
+import { S3_FORMAT, s3FormatOf } from "../../src/engine/s3/metadata/format.ts";
 import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
-import { type Chunk, chunkIdOf, stampOf } from "../../src/engine/s3/metadata/schema.ts";
+import { type Chunk, chunkIdOf, rowKeys, stampOf } from "../../src/engine/s3/metadata/schema.ts";
 import { type CommitResult, s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
@@ -115,7 +115,12 @@ export class Master {
   }
 
   upgrade(readers = MEMBERS, format = S3_FORMAT): CommitResult {
-    return this.run({ kind: "upgrade", format, readers, blockBytes: null });
+    const isFirst = s3FormatOf(this.rows) === 0;
+    const result = this.run({ kind: "upgrade", format, readers, blockBytes: null });
+    // The constructor's bucket stands for one that was created in the first format.
+    if (isFirst) this.layer.rows.delete(rowKeys.aclsSettled().toHex());
+    this.layer.order = null;
+    return result;
   }
 
   /** One that may be committed. */

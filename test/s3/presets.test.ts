@@ -404,8 +404,6 @@ test("the settings' key stays disabled through a start, a new secret and a start
       );
       return "ok";
     });
-  expect(disable(true), "before the upgrade is finalized").toContain("USAGE");
-  sim.commit({ kind: "upgrade", format: 9, readers: ALL, blockBytes: 65_536 });
   expect(disable(true)).toBe("ok");
   const renewed = { ...KEY, secretKey: "second-secret" };
   for (const key of [KEY, NEXT, renewed]) {

@@ -59,7 +59,7 @@ test("nothing is said to be converted before the leader has marked the chunks", 
   expect(codingAfter("convert")).toEndWith("; 1 chunk in 4+2; 0 to convert");
 });
 
-test("the counts of 0.9.0, which reports no spreads, are taken as they are", () => {
+test("the counts of a node that reports no spreads are taken as they are", () => {
   const old: ChunkStatus = { id: "a", isMaster: true, version: 3, underReplicated: 2 };
   expect(chunkShortageOf([old], ["c"])).toEqual({ chunkCount: 2, causes: [] });
   expect(chunkShortageOf([], ["a"])).toEqual({ chunkCount: 0, causes: [] });

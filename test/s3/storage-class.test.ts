@@ -1,12 +1,10 @@
 /** No object becomes weaker unasked, and policies can name the class. The leader's rows are in memory. */
 import { expect, test } from "bun:test";
-import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
-import { FormatUpgrader } from "../../src/engine/s3/chunks/upgrade.ts";
 import { FREED_CHUNKS_MAX } from "../../src/engine/s3/metadata/change.ts";
 import { chunkAt, codingIn } from "../../src/engine/s3/metadata/chunk-table.ts";
-import { FLOOR_S3_FORMAT, FORMAT_KEY, S3_FORMAT } from "../../src/engine/s3/metadata/format.ts";
+import { S3_FORMAT } from "../../src/engine/s3/metadata/format.ts";
 import { rowKeys, uploadRow } from "../../src/engine/s3/metadata/schema.ts";
-import { Bench, policy, statement } from "./identity/bench.ts";
+import { Bench, statement } from "./identity/bench.ts";
 import { inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
 
 /** Begins a reduced upload with `sentCount` parts, copies one from a standard object, and returns what is reduced then. */
@@ -43,17 +41,8 @@ test("a part from a standard object makes its upload standard, with the parts th
 const Condition = { StringEquals: { "s3:x-amz-storage-class": "REDUCED_REDUNDANCY" } };
 const DENIAL = statement("Deny", "s3:PutObject", "docs/*", { Condition });
 
-function benchIn(format: number): Bench {
-  const bench = new Bench();
-  const value = Uint8Array.of(format);
-  addToOverlay(bench.master.layer, 0, [{ op: "put", key: FORMAT_KEY, value }]);
-  const upgrader = new FormatUpgrader(bench.table.deps);
-  Object.assign(bench.table, { upgrader });
-  return bench;
-}
-
 test("a policy can deny the reduced class", async () => {
-  const bench = benchIn(S3_FORMAT);
+  const bench = new Bench();
   const ada = await bench.user("ada", statement("Allow", "s3:PutObject", "docs/*"), DENIAL);
   const begin = (name: string) =>
     bench.code(ada, "POST /docs/k?uploads", { headers: { "x-amz-storage-class": name } });
@@ -61,15 +50,4 @@ test("a policy can deny the reduced class", async () => {
     "ok",
     "AccessDenied",
   ]);
-});
-
-test("a condition on the class is stored only once every member can read it", async () => {
-  const body = JSON.stringify(policy({ ...DENIAL, Principal: "*" }));
-  const put = (bench: Bench) => bench.code(bench.root, "PUT /docs?policy", { body });
-  const older = benchIn(FLOOR_S3_FORMAT);
-  expect([await put(older), await put(benchIn(S3_FORMAT))]).toEqual(["MalformedPolicy", "ok"]);
-  await expect(older.user("ada", DENIAL)).rejects.toThrow("needs a finalized upgrade");
-  await older.user("bob", statement("Allow", "s3:*", "docs/*"));
-  const narrowed = older.account("app", "bob", { policy: policy(DENIAL) });
-  await expect(narrowed).rejects.toThrow("needs a finalized upgrade");
 });

@@ -117,11 +117,6 @@ test.each([
   ["lose-disk b; start b", { b: { setup: { startedFrom: "directory" } } }, "NOT_FOUND"],
   [`${KEEP_SOLO}; lose-disk b; start b; crash b; wait healthy timeout=8s`, {}, "TIMEOUT"],
   ["stop b; node replace b", {}, "NODE_EXISTS"],
-  [
-    "volume set solo snapshot-schedule=1h:2; node finalize; volume set solo snapshot-schedule=1h:3",
-    {},
-    "USAGE",
-  ],
   ["data-disk b /mnt/b1 unlist; data-disk b /mnt/b2 unlist", {}, "BAD_CONFIG"],
   ["data-disk b /mnt/other unlist", {}, "NOT_FOUND"],
 ])("a step fails as on the real machine: %s", (plan, changes, code) => {

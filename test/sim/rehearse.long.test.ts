@@ -112,7 +112,7 @@ test("what a step leaves out of its real command is listed as not checked, or re
     {
       step: "log promote b --backupquorum 1",
       code: "NOT_FOUND",
-      message: expect.stringContaining("the real command needs --key"),
+      message: expect.stringContaining("log.key"),
     },
   ]);
 });

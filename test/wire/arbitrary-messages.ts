@@ -94,8 +94,6 @@ const requestRows: Rows<WireRequest> = {
   "volume.delete": { name, id: u53 },
   "volume.delete-assigned": { name, id: u53, attachment: name },
   "volume.list": { local: fc.boolean(), stored: list(u53, 256) },
-  "volume.link": {},
-  "volume.lane-link": { lane: fc.nat(255) },
   "volume.retire": { name, isRetired: fc.boolean() },
   "volume.name-req": { local: fc.boolean(), name },
   "table.command": { body: bytes(1_000) },

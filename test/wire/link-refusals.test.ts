@@ -189,8 +189,8 @@ describe("an attacker on the path", () => {
     held = null;
     const server = await listen();
     const middle = await wire(server.port, (direction, frame, index) => {
-      if (direction === "to-client" || index < 2 || index > 3) return [frame];
-      if (index === 3) return [frame, held!];
+      if (direction === "to-client" || index < 3 || index > 4) return [frame];
+      if (index === 4) return [frame, held!];
       held = frame;
       return [];
     });

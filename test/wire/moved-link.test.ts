@@ -5,11 +5,11 @@ import { greetingOf } from "../../src/engine/operations/floor.ts";
 import { FOR_REQUESTS } from "../../src/engine/wire/link-messages.ts";
 import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { until } from "../cluster/eventually.ts";
-import { a, ask, b, cleanUp, dial, echo, greeting, hexOf, listen, works } from "./net.ts";
+import { a, ask, b, cleanUp, dial, echo, hexOf, listen, works } from "./net.ts";
 
 afterEach(cleanUp);
 
-async function moving(limits = {}) {
+async function moving(limits = {}, stayingCount = 0) {
   const moved: WireRequest[] = [];
   const allowed = new Map([[hexOf(a), a.node]]);
   const lane = new Connections({
@@ -22,14 +22,14 @@ async function moving(limits = {}) {
   });
   const server = await listen({
     limits,
-    moverOf: () => (link) => lane.adopt(link),
+    moverOf: () => (stayingCount-- > 0 ? null : (link) => lane.adopt(link)),
   });
   return { server, moved, allowed, [Symbol.asyncDispose]: () => lane.close() };
 }
 
 test("a moved link loses none of the frames that were sent behind its first one", async () => {
   await using both = await moving();
-  const client = dial(both.server.port, greeting());
+  const client = dial(both.server.port);
   const ids = Array.from({ length: 300 }, (_, at) => at + 1);
   for (const id of ids) client.send(id, ask(id));
   await until(() => client.answers.length === ids.length, "all answers");
@@ -38,7 +38,7 @@ test("a moved link loses none of the frames that were sent behind its first one"
 });
 
 test("a link that has carried a frame is never moved, since its nonces would repeat", async () => {
-  await using both = await moving();
+  await using both = await moving({}, 1);
   const client = dial(both.server.port);
   client.send(1, ask(1));
   client.send(9, greetingOf(FOR_REQUESTS));
@@ -50,7 +50,7 @@ test("a link that has carried a frame is never moved, since its nonces would rep
 
 test("a moved link counts towards the limit until it ends, and its key is still checked", async () => {
   await using both = await moving({ connectionCountMax: 1 });
-  const client = dial(both.server.port, greeting());
+  const client = dial(both.server.port);
   await works(client);
   await expect(works(dial(both.server.port))).rejects.toThrow();
   both.allowed.clear();

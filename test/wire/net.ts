@@ -6,19 +6,20 @@
 import { connect, createServer, type Socket } from "node:net";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { immediateTask } from "../../src/engine/host/task.ts";
 import {
   type Link,
   type LinkIdentity,
   type LinkOptions,
   openLink,
+  readPayload,
 } from "../../src/engine/node/link/link.ts";
 import {
   type Listener,
   type ListenOptions,
   listenLinks,
 } from "../../src/engine/node/link/listener.ts";
-import { ReleaseFloor } from "../../src/engine/operations/disguises/release-probe.ts";
+import { greetingOf } from "../../src/engine/operations/floor.ts";
+import { FrameDecoder } from "../../src/engine/wire/frame.ts";
 import {
   advanceHandshake,
   type Handshake,
@@ -27,7 +28,13 @@ import {
   startClient,
 } from "../../src/engine/wire/handshake.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
-import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
+import { FOR_REQUESTS } from "../../src/engine/wire/link-messages.ts";
+import {
+  type Answer,
+  answers,
+  requests,
+  type WireRequest,
+} from "../../src/engine/wire/messages.ts";
 import { FrameDecryptor, FrameEncryptor } from "../../src/engine/wire/sealed.ts";
 import { until } from "../cluster/eventually.ts";
 
@@ -87,7 +94,7 @@ export async function listen(options: Partial<ListenOptions> = {}): Promise<Serv
 export type Client = Link & { answers: [requestId: number, body: Answer][]; lost: EngineError[] };
 export function dial(
   port: number,
-  options: Partial<Pick<LinkOptions, "identity" | "peerKey" | "limits" | "floor" | "use">> = {},
+  options: Partial<Pick<LinkOptions, "identity" | "peerKey" | "limits" | "use">> = {},
 ): Client {
   const answered: [number, Answer][] = [];
   const lost: EngineError[] = [];
@@ -110,11 +117,6 @@ export function dial(
     lost,
   };
 }
-
-/** The options of a link that takes its peer to know the greeting. */
-export const greeting = (): { floor: ReleaseFloor } => ({
-  floor: new ReleaseFloor(a.node, () => immediateTask(() => "current")),
-});
 
 /** Sends one request and waits for its answer: the link works. */
 export async function works(client: Client, requestId = 1): Promise<void> {
@@ -147,7 +149,7 @@ export async function rawSocket(port: number): Promise<Raw> {
 
 /** A member of the cluster that has proven itself and now may send whatever it likes. */
 export type Member = Raw & { sealer: FrameEncryptor; opener: FrameDecryptor };
-export async function member(port: number, identity: LinkIdentity = a): Promise<Member> {
+export async function ungreeted(port: number, identity: LinkIdentity = a): Promise<Member> {
   const raw = await rawSocket(port);
   const first = startClient(
     handshakeKeys(identity.seed, identity.cluster),
@@ -169,6 +171,34 @@ export async function member(port: number, identity: LinkIdentity = a): Promise<
     sealer: new FrameEncryptor(sendKey),
     opener: new FrameDecryptor(receiveKey),
   });
+}
+
+/** Sends a request on such a member's link. */
+export const sendRaw = (peer: Member, requestId: number, message: Uint8Array): void =>
+  void peer.socket.write(peer.sealer.seal(new Uint8Array(8).with(7, requestId), message));
+
+/** Waits for the next `count` answers on such a member's link. */
+export async function rawAnswers(peer: Member, count: number): Promise<unknown[]> {
+  const [decoder, received] = [new FrameDecoder(), [] as unknown[]];
+  await until(() => {
+    decoder.push(peer.received);
+    peer.received = new Uint8Array(0);
+    for (let frame = decoder.next(); frame !== null; frame = decoder.next()) {
+      const payload = peer.opener.open(frame);
+      // An empty frame is the goodbye.
+      if (payload.length > 0) received.push(readPayload(payload, answers));
+    }
+    return received.length >= count || peer.isClosed;
+  }, "the answers");
+  return received;
+}
+
+/** Such a member, whose greeting has been answered. */
+export async function member(port: number): Promise<Member> {
+  const peer = await ungreeted(port);
+  sendRaw(peer, 0, requests.encode(greetingOf(FOR_REQUESTS)));
+  await rawAnswers(peer, 1);
+  return peer;
 }
 
 /** What passes a wire: `to-server` and `to-client`, after the handshake cut into frames. */

@@ -3,7 +3,6 @@
  */
 import { fromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { HttpRefusal } from "../../engine/client/retry.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import {
   ACCESS_RESOURCE,
@@ -23,16 +22,8 @@ import { textOf } from "./settings.ts";
 
 export async function askAccess(client: S3Client, question: AccessQuestion): Promise<AccessAnswer> {
   const query = { [ACCESS_RESOURCE]: "" };
-  try {
-    const body = JSON.stringify(question);
-    return JSON.parse(fromUtf8(await client.bytes({ method: "POST", path: "", query, body })));
-  } catch (error) {
-    // A node of 0.9.0 has no such operation.
-    if (!(error instanceof HttpRefusal) || ![405, 501].includes(error.answer.status)) throw error;
-    throw new EngineError("OLD_RELEASE", "this node cannot say who has access", {
-      hint: "upgrade it, or name an upgraded one with --node",
-    });
-  }
+  const body = JSON.stringify(question);
+  return JSON.parse(fromUtf8(await client.bytes({ method: "POST", path: "", query, body })));
 }
 
 function linesOf(holder: HolderAccess): string[] {

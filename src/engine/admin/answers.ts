@@ -200,8 +200,8 @@ export const nodeStatus = {
   stopWait: optional(text),
   /** Whether the node would take over the signing of the log by itself. */
   canTakeOver: flag,
-  /** Always true. The commands of 0.9.0 refuse a status without it. */
-  knowsUnfinished: flag,
+  /** Always true. The commands of 0.10.0 refuse a status without it. */
+  knowsUnfinished: optional(flag),
   /** The time since the last scrub of each kind of data. */
   scrubAgesMs: byName(orNull(number)),
   /** A public ID by which a client recognises this node's ports. */
@@ -494,15 +494,15 @@ export const s3Status = {
   isMaster: flag,
   transfers: uint,
   down: texts,
-  /** Those of `down` that have missed a ping, and have not merely refused a write. 0.9.0 omits this. */
+  /** Those of `down` that have missed a ping, and have not merely refused a write. */
   away: optional(texts),
-  /** Whether this node looks for the files that its disks lack. 0.9.0 omits this. */
+  /** Whether this node looks for the files that its disks lack. */
   isRefilling: optional(flag),
-  /** The chunks of which this node has found too few intact files. 0.9.0 omits this. */
+  /** The chunks of which this node has found too few intact files. */
   lostChunks: optional(uint),
   /** The files of this node that readers have reported, and that it has yet to check. */
   suspects: optional(uint),
-  /** How many copies a chunk without shards should have. 0.9.0 omits this. */
+  /** How many copies a chunk without shards should have. */
   copyCount: optional(uint),
   // This field and the counts below are present only if the node is ready.
   version: optional(uint),
@@ -513,7 +513,7 @@ export const s3Status = {
   /** For each zone, the number of chunks that exist only there. Null until they are counted. */
   confined: optional(orNull(byName(uint))),
   coding: optional(codingSummary),
-  /** How many chunks have their files on each set of nodes. 0.9.0 omits this. */
+  /** How many chunks have their files on each set of nodes. */
   spreads: optional({
     counted: list({ forms: list({ dataCount: uint, nodes: texts }), count: uint }),
     isComplete: flag,

@@ -20,7 +20,6 @@ import {
   rollBack,
   takeSnapshot,
 } from "../volume/layers/operator.ts";
-import { parseSchedule } from "../volume/layers/schedule.ts";
 import {
   changedRanges,
   readBytes,
@@ -69,22 +68,15 @@ const WITH_DATA: VolumeRoute = "PUT /volumes/:name/data";
 export const volumeTimeoutMs = ({ timeoutMs }: Named): number =>
   Math.min(timeoutMs ?? DEFAULT_MS, TIMEOUT_MS_MAX);
 
-/** Whether a request's body gives a volume a snapshot schedule. Throws BAD_OPTION for an invalid one. */
-const asksForSchedule = ({ snapshotSchedule }: { readonly snapshotSchedule?: unknown }): boolean =>
-  typeof snapshotSchedule === "string" && parseSchedule(snapshotSchedule) !== undefined;
-
 /** Builds the handlers of all volume routes. Each passes its request as plain data to `answer`. */
 export function volumeHandlers(
   answer: (call: VolumeCall) => Promise<object>,
-  requireFinalized: (feature: string) => Task,
 ): AdminHandlers<VolumeRoute> {
   const routes = Object.keys(ROUTES).filter((route) => route.includes(" /volumes"));
   const handlerOf =
     (route: VolumeRoute) =>
     async ({ request, caller, name, snapshot, body, timeoutMs }: AdminCall): Promise<object> => {
       mustHaveVolumeGrants(caller, route, name, body);
-      // A node of 0.9.0 cannot read a map that has a schedule.
-      if (asksForSchedule(body)) await toPromise(requireFinalized("a snapshot schedule"));
       const data =
         route === WITH_DATA
           ? await request.body(TRANSFER_BYTES_MAX, "HTTP_BODY_TOO_LARGE")

@@ -34,7 +34,7 @@ export type S3Counts = Readonly<
   readonly confined: Readonly<Record<string, number>> | null;
   /** What erasure coding does, or null if the node did not tell. */
   readonly coding: AnswerTo<"POST /s3/coding"> | null;
-  /** Where the files of the chunks are. A node of 0.9.0 counts none. */
+  /** Where the files of the chunks are. */
   readonly spreads: ChunkSpreads;
 };
 

@@ -3,7 +3,6 @@
  * where no reader looks, and one small write switches to them. Each command can be repeated, and the
  * leader finishes or drops what its client has left.
  */
-import { isFinalized } from "../paxos/cluster/finalized.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../wire/paxos-messages.ts";
 import { type KvCommand, KvFault, type KvResult } from "./commands.ts";
@@ -49,8 +48,7 @@ function drop(draft: ProposalDraft): void {
 
 export function performRestore(draft: ProposalDraft, command: RestoreCommand): KvResult {
   if (command.kind === "restore-step") return step(draft);
-  if (draft.state.headsAfter === null || !isFinalized(draft.before))
-    throw new KvFault("not-finalized");
+  if (draft.state.headsAfter === null) throw new KvFault("not-finalized");
   const row = draft.view.get(rowKeys.restored);
   const last = row && restoredRow.decode(row.value);
   if (last?.id === command.id) return { kind: "done", revision: last.revision, more: false };

@@ -9,8 +9,7 @@ import { sleep } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
 import { type AdminNode, isWrite, type OptionalRouteArgs, type RouteArgs } from "./admin-calls.ts";
 import type { CommandDeps } from "./deps.ts";
-import { probeStanding, retryRulesFor, tryRoundRobin } from "./round-robin.ts";
-import { attempt } from "./tasks.ts";
+import { retryRulesFor, tryRoundRobin } from "./round-robin.ts";
 import type { NoPromptDeps } from "./waiting.ts";
 
 const POLL_MS = 100;
@@ -36,21 +35,8 @@ export function callVolumeRoute<R extends JsonRoute>(
   const isStrict = needsQuorum && !isWrite(route);
   const query = { ...request.query, consistency: "linearizable" };
   const sent = [isStrict ? { ...request, query } : request] as OptionalRouteArgs<R>;
-  function* ask(node: AdminNode, leftMs: number): Task<AnswerTo<R>> {
-    const outcome = yield* attempt(deps.admin(node, route, leftMs, ...sent) as Task<AnswerTo<R>>);
-    // A node of 0.9.0 ignores `consistency`, and looks for a snapshot only in its own replica.
-    const isInDoubt =
-      outcome instanceof EngineError
-        ? outcome.code === "NOT_FOUND" && route.includes(":snapshot")
-        : isStrict;
-    if (isInDoubt && (yield* probeStanding(deps, node)) !== "quorum")
-      throw new EngineError(
-        "PAXOS_NO_QUORUM",
-        `${node.id} cannot confirm its answer with a quorum`,
-      );
-    if (outcome instanceof EngineError) throw outcome;
-    return outcome;
-  }
+  const ask = (node: AdminNode, leftMs: number): Task<AnswerTo<R>> =>
+    deps.admin(node, route, leftMs, ...sent) as Task<AnswerTo<R>>;
   const { cluster, timeoutMs } = deps;
   const rules = { ...retryRulesFor(route), ifOlder: "UNAVAILABLE" } as const;
   return tryRoundRobin(deps, cluster, { ...rules, timeoutMs, ask });

@@ -183,7 +183,7 @@ function* unlessCutOff<T>(
 }
 
 /** Probes a node. Returns an error unless it responds and knows the token, even if it is not ready. */
-export function* probeStanding(
+function* probeStanding(
   deps: AdminDeps,
   node: AdminNode,
   withinMs = LIVENESS_MS,

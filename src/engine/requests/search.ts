@@ -26,11 +26,6 @@ export const PAGE_LINES_MAX = 1_000;
 /** A member that takes longer than this counts as missing. */
 const MEMBER_MS = 4_000;
 
-const PROBLEMS: Readonly<Record<string, string>> = {
-  UNKNOWN_REQUEST: "it runs an earlier release",
-  UNAVAILABLE: "it is down, or cannot be reached",
-};
-
 const positions = list(orNull(uint));
 export const searchQuestionSchema = { filter: requestFilterSchema, from: positions, limit: uint };
 const searchAnswerSchema = {
@@ -77,7 +72,8 @@ export async function askMember<S extends Shape>(
 ): Promise<ReceivedJson<S> | string> {
   const answer = await within(clock, MEMBER_MS, links.call(member, request));
   if (answer === undefined) return `it does not answer within ${MEMBER_MS / 1_000} s`;
-  if (answer.kind === "refused") return PROBLEMS[answer.code] ?? answer.text;
+  if (answer.kind === "refused")
+    return answer.code === "UNAVAILABLE" ? "it is down, or cannot be reached" : answer.text;
   const value = answer.kind === "requests.told" ? parseShaped(schema, answer.json) : null;
   return value ?? "its answer cannot be read";
 }

@@ -163,7 +163,7 @@ export const paxosRequests = {
   ],
   /** Finalizes an upgrade, if `readers` has every member and invited node. With none, it raises only the floor's format. */
   "cluster.finalize": [88, { readers: list(name, 2 * MEMBERS_COUNT_MAX) }],
-  /** Sets members' zones and capacities; null keeps a value. Nothing reads `readers`, but 0.9.0 decodes it. */
+  /** Sets members' zones and capacities; null keeps a value. Nothing reads `readers`, but it is part of the frame. */
   "cluster.place": [
     89,
     {

@@ -244,13 +244,9 @@ export const volumeRequests = {
   "volume.delete": [202, { name, id: u53 }],
   /** Lists the volume maps. `stored` has the IDs of the volumes for which the requesting node has folders. */
   "volume.list": [203, { local: flag, stored: ids }],
-  /** What 0.9.0 has in place of a greeting: the connection carries `volumeMessages` from then on. */
-  "volume.link": [204, {}],
   /** Retires an NBD export name, which may be empty, so that no other volume can take it; or frees it again. */
   "volume.retire": [206, { name, isRetired: flag }],
   "volume.name-req": [207, { local: flag, name }],
-  /** The same as `volume.link`, from a worker thread (lane) other than lane 0. */
-  "volume.lane-link": [208, { lane: u8 }],
   /** Deletes a volume that is assigned to this attachment. `volume.delete` refuses an assigned one. */
   "volume.delete-assigned": [209, { name, id: u53, attachment }],
 } as const;

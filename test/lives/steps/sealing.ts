@@ -31,7 +31,6 @@ export const sealSteps: readonly Step[] = [
       needs(
         east.isWhole && (await life.shell.ask("cairn help node run")).stdout.includes("--seal"),
       );
-      needs(!(await statusOf(east)).awaitsFinalize);
       const key = dice.name("a-seal-key-of-at-least-32-characters-");
       await writeKeys(life, east.sealKey === null ? [key] : [key, east.sealKey]);
       east.sealKey = key;

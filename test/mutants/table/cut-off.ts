@@ -22,11 +22,6 @@ export const cutOffMutants: readonly Mutant[] = [
     [CLIENT, "throw «unsettled» ??", "undefined"],
   ),
   bug(
-    "believes-last-release",
-    [CLIENT, "a node of 0.9.0 is believed"],
-    ["operations/mirrors", "if («isInDoubt» &&", "false"],
-  ),
-  bug(
     "missing-without-quorum",
     [NODES, "does not say that a snapshot"],
     ["volume/operator/owner-calls", "yield* confirmMaps(node, timeoutMs);", ""],

@@ -7,7 +7,6 @@ const MODEL = ["kv/restore-model", "every reader sees"] as const;
 
 // biome-ignore format: a table reads best with one row in each line
 const ROWS: readonly (readonly [name: string, test: NonNullable<Mutant["test"]>, edit: Edit])[] = [
-  ["before-finalize", [RULES, "waits for `node finalize`"], ["kv/restore", "!isFinalized(draft.before)", "false"]],
   ["switch-lacks-keys", [RULES, "needs every key"], ["keyCount !== restore.keyCount", "false"]],
   ["late-command-obeyed", [RULES, "needs every key"], ["last?.id === command.id", "false"]],
   ["proposal-goes-on", [RULES, "follows the switch"], ["draft.meter.spend(Number.POSITIVE_INFINITY, 0);", ""]],

@@ -24,6 +24,10 @@ export const accessMutants: readonly Mutant[] = [
     "rows.scan(prefixes.accessKey).some(isOfSettings)",
     "false",
   ]),
+  acls("new-format-forgets-old-buckets", "keeps what was in effect", [
+    "rows.put(rowKeys.aclsSettled(), ACLS_UNSETTLED);",
+    ";",
+  ]),
   acls("settles-again", "settles late", ["if («areAclsSettled(rows)») return null", "false"]),
   acls("copy-publishes", "neither private bytes", ["key, «original.isWithheld»)", "false"]),
   acls("replacement-publishes", "neither private bytes", ["isWithheld(bucket, current)", "false"]),

@@ -31,11 +31,6 @@ export const websiteMutants: readonly Mutant[] = [
     "false",
   ]),
   pages("serves-a-service-host", "no site gets a name", ["isServiceHost(host, names)", "false"]),
-  pages("stored-before-finalize", "until the upgrade", [
-    "s3/api/website/setting",
-    "!(yield* services.table.upgrader.allows(ACCESS_FORMAT))",
-    "false",
-  ]),
   certificates("name-changes-trust", "the same client certificate", [
     "...«(tls as SecureContextOptions)»",
     "{}",

@@ -359,9 +359,4 @@ export const s3Mutants: readonly Mutant[] = [
     test: ["s3/storage-class", "a part from a standard object"],
     edits: [["s3/metadata/uploads", "chunk?.isReduced === true", "false"]],
   },
-  {
-    name: "s3.class-condition-before-finalize",
-    test: ["s3/storage-class", "only once every member"],
-    edits: [['key === "s3:x-amz-storage-class"', "false"]],
-  },
 ];

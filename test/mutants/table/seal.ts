@@ -24,10 +24,6 @@ export const sealMutants: readonly Mutant[] = [
     "sealKeysIn(source, output)[0].id !== key.id",
     "false",
   ]),
-  byTest("before-finalize", "until the upgrade is finalized", [
-    "clusterFormat >= SEAL_FORMAT",
-    "true",
-  ]),
   byTest("record-comes-first", "a change of key that fails", [
     "if («found === null» && wanted !== null) await writeSealRecord",
     "true",

@@ -60,11 +60,6 @@ export const snapshotMutants: readonly Mutant[] = [
     "clonesOf(node.maps(), map.id, id).length > 0",
     "false",
   ]),
-  {
-    name: "snapshot.schedule-before-finalize",
-    test: ["volume/schedule", "only after"],
-    edits: [["asksForSchedule(body)", "false"]],
-  },
   byTest("copy-beats-client", "beats the copy", ["layers/mover", "() => «isWanted(copy)»", "true"]),
   byTest("trim-before-flush", "is trimmed only after", [
     "layers/mover",

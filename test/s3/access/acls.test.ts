@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { toPromise } from "../../../src/engine/host/task.ts";
 import { AclDefaults, settleSavedAcls } from "../../../src/engine/s3/api/access/acl-defaults.ts";
 import { findBucket } from "../../../src/engine/s3/api/call.ts";
-import { FLOOR_S3_FORMAT } from "../../../src/engine/s3/metadata/format.ts";
+import { OWNERSHIP_FORMAT } from "../../../src/engine/s3/metadata/format.ts";
 import { ownershipOf } from "../../../src/engine/s3/policy/settings.ts";
 import { Bench, statement } from "../identity/bench.ts";
 import { inBucket, MEMBERS } from "../master.ts";
@@ -57,7 +57,7 @@ test("a dropped ACL needs no right, and asking for ACLs does", async () => {
 
 /** The rows of 0.9.0, with an object that has a public ACL. */
 function earlierRows(hasSettingsKey: boolean, ownership: string | null = null): Bench {
-  const bench = new Bench(FLOOR_S3_FORMAT);
+  const bench = new Bench(OWNERSHIP_FORMAT - 1);
   bench.master.put("k", { acl: "public-read" });
   bench.configure("ownership", ownership);
   if (hasSettingsKey) bench.standalone("admin", ["*:rwldakb"], "from-settings");
@@ -91,6 +91,9 @@ test.each([
   async (_, how, members, hasKey, status, closed) => {
     for (const ownership of [null, "ObjectWriter"]) {
       const bench = earlierRows(hasKey, ownership);
+      // The rows are raised before the gateway looks, or else by its first command.
+      if (ownership === null) bench.master.upgrade();
+      else bench.beforeCommit = () => void bench.master.upgrade();
       const listed = start(bench, how, ...members);
       expect([await anyone(bench, "docs/k"), listed]).toEqual([status, closed]);
       start(bench, {}, ...members);

@@ -1,6 +1,7 @@
-/** Strangers and users get the same answers after an upgrade from the last release, and after a restore of its backup. */
+/** Strangers and users get the same answers after an upgrade from 0.9.0, and after a restore of its backup. */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { buildLastRelease } from "../../../scripts/built-release.ts";
+import { buildRelease } from "../../../scripts/built-release.ts";
+import { RELEASES } from "../../../scripts/last-release.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { SECRET, SettingsCluster } from "../../cluster/from-settings.ts";
 import { sendRaw, signRaw } from "../cluster.ts";
@@ -17,6 +18,7 @@ const BUCKETS = {
 };
 const IDENTITIES = `CAIRN_S3_IDENTITIES=users: { other: { secret: ${USER.secretKey} } }`;
 
+const buildEarlier = (): Promise<string> => buildRelease(new Map(RELEASES).get("0.9.0")!);
 const urlOf = (live: SettingsCluster, name: string): string =>
   `http://127.0.0.1:${live.port(name, 4)}`;
 const send = async (
@@ -77,8 +79,8 @@ async function succeeds(program: readonly string[], ...words: string[]): Promise
   return String(stderr);
 }
 
-test("a cluster keeps its ACLs in force at every node while it upgrades, and in its old backup", async () => {
-  const [names, old] = [["a", "b", "c"], [await buildLastRelease()]];
+test("a cluster keeps its ACLs in force at every node after its upgrade, and in its old backup", async () => {
+  const [names, old] = [["a", "b", "c"], [await buildEarlier()]];
   await using live = await new SettingsCluster().reserve(names);
   const start = (name: string, program: readonly string[]) =>
     live.spawn(name, [
@@ -107,13 +109,10 @@ test("a cluster keeps its ACLs in force at every node while it upgrades, and in 
   expect(before["undefined plain GET /public-read"]).toBe(200);
   const cluster = ["--cluster", live.admin("a").replace("//", `//:${SECRET}@`)];
   await succeeds(old, "backup", "create", "--init", live.path("backups"), ...cluster);
-  // The first to be upgraded is not the leader.
-  for (const name of names.toReversed()) {
-    await live.signal(name, "SIGTERM");
-    start(name, live.bench.program);
-    await live.passes("/readyz", name);
-    for (const each of names) expect(await answersOf(urlOf(live, each))).toEqual(before);
-  }
+  for (const name of names) await live.signal(name, "SIGTERM");
+  for (const name of names) start(name, live.bench.program);
+  await live.passes("/readyz", ...names);
+  for (const name of names) expect(await answersOf(urlOf(live, name))).toEqual(before);
   const url = urlOf(live, "a");
   await send(url, ROOT, "PUT", "/later");
   await send(url, ROOT, "PUT", "/later/k", { "x-amz-acl": "public-read" });
@@ -150,7 +149,7 @@ test("a server keeps its ACLs off through its upgrade, as another kind of node, 
     [Symbol.asyncDispose]: async () =>
       void (live.isRunning("a") && (await live.signal("a", "SIGTERM"))),
   };
-  const [url, old] = [urlOf(live, "a"), [await buildLastRelease()]];
+  const [url, old] = [urlOf(live, "a"), [await buildEarlier()]];
   const variables = [
     ...["PEER", "ADMIN", "LOG", "NBD", "S3", "ETCD"].map(
       (name, at) => `CAIRN_${name}_PORT=${live.port("a", at)}`,

@@ -1,9 +1,11 @@
 /** What a coded cluster does about dead members and full disks, in the simulator. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Op } from "../../../src/engine/base/effects.ts";
 import { type NodeId, nodeId } from "../../../src/engine/base/ids.ts";
 import { diskReserveOf } from "../../../src/engine/s3/chunks/storage/space.ts";
+import { FormatUpgrader } from "../../../src/engine/s3/chunks/upgrade.ts";
 import { CODE_2_1, CODE_3_2, shardIdOf } from "../../../src/engine/s3/metadata/codes.ts";
+import { FORMAT_KEY, SPREADS_FORMAT } from "../../../src/engine/s3/metadata/format.ts";
 import { nodesOf, withOnlyForms } from "../../../src/engine/s3/metadata/layout.ts";
 import { type Chunk, gcHoldRow, rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
 import { chunkCountOf } from "../../../src/engine/s3/metadata/spread-counts.ts";
@@ -19,11 +21,10 @@ const [D, E, F] = [..."def"].map(nodeId) as [NodeId, NodeId, NodeId];
 const SIZE = 40 * BLOCK;
 const GC_HOLD: Op = { op: "put", key: rowKeys.gcHold(), value: gcHoldRow.encode({ version: 0 }) };
 
-/** A finalized cluster with some large objects. */
+/** A cluster with some large objects. */
 function stocked(nodeCount: number, count: number, options?: Parameters<typeof codedWorld>[1]) {
   const made = codedWorld(nodeCount, options);
-  const { sim, clients, cluster, world, ok, forms } = made;
-  ok(sim.finalize(A));
+  const { clients, cluster, world, ok, forms } = made;
   for (let at = 0; at < count; at++) ok(clients.put(A, `k${at}`, SIZE));
   return {
     ...made,
@@ -193,7 +194,10 @@ test("the leader keeps only forms that leave a chunk as safe, however late it is
 });
 
 test("the leader counts the spreads of more older chunks than a status could read", () => {
-  const { sim, clients, cluster, world, ok, run } = codedWorld(4);
+  // The first chunks are written in the format before the counts.
+  const rows: Op[] = [{ op: "put", key: FORMAT_KEY, value: Uint8Array.of(SPREADS_FORMAT - 1) }];
+  const raise = spyOn(FormatUpgrader.prototype, "require").mockImplementation(function* () {});
+  const { sim, clients, cluster, world, ok, run } = codedWorld(4, { rows });
   // The checkers read every chunk after each commit, which would take minutes here.
   const { check } = sim.checkers;
   sim.checkers.check = () => null;
@@ -201,7 +205,7 @@ test("the leader counts the spreads of more older chunks than a status could rea
     sim.wait(Array.from({ length: 50 }, (_, more) => clients.put(A, `k${at + more}`, 10)));
   const counts = () => spreadsIn(cluster.rowsAt(A)!);
   expect(counts().isComplete).toBe(false);
-  ok(sim.finalize(A));
+  raise.mockRestore();
   for (let at = 0; at < 600; at += 20) {
     ok(clients.put(B, `k${at}`, 10));
     run(100);

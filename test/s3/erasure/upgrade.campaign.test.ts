@@ -17,8 +17,6 @@ test("a coded cluster upgrades one node at a time, and then survives two lost no
       .filter((file) => SHARD_FILE.test(file));
   const s3 = sdkAt(cluster, 0, 10);
   await s3.createBucket({ Bucket });
-  // The first bucket of the last release may have left coding off.
-  expect(await cluster.run("s3", "coding", "on")).toMatchObject({ status: 0 });
   const uploader = new Uploader(s3, Bucket, 300);
   for (const id of cluster.ids.toReversed()) {
     await uploader.more(2);

@@ -62,8 +62,6 @@ export class Bench {
     },
     upgrader: {
       require: () => immediateTask(() => undefined),
-      requireFinalized: () => immediateTask(() => undefined),
-      allows: () => immediateTask(() => true),
     },
     declared: { ofKnownMembers: () => immediateTask(() => (id) => this.declaredIds.includes(id)) },
     mover: { sharers: 1 },

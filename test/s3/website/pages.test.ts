@@ -3,13 +3,12 @@ import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import fixture from "../../../fixtures/formats/s3-v9-website/rows.json";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
-import { immediateTask } from "../../../src/engine/host/task.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { jsonToXml } from "../../../src/engine/s3/api/buckets/setting-json.ts";
 import { editedWebsite } from "../../../src/engine/s3/api/website/edit.ts";
 import { claimantOf } from "../../../src/engine/s3/metadata/website.ts";
 import type { Keys } from "../cluster.ts";
-import { Bench, policy, statement } from "../identity/bench.ts";
+import { Bench, statement } from "../identity/bench.ts";
 
 const INDEX = { IndexDocument: { Suffix: "index.html" } };
 const anyone = (effect: string, path: string, more = {}) =>
@@ -296,26 +295,6 @@ test("a setting reads back as it was put, and a wrong one is refused", async () 
   expect(await read()).toBe(stored);
   expect(await site.code(site.root, "DELETE /docs?website")).toBe("ok");
   expect(await site.code(site.root, "GET /docs?website")).toBe("NoSuchWebsiteConfiguration");
-});
-
-test("until the upgrade is finalized, nothing about websites is stored", async () => {
-  const site = new Site(8);
-  site.table.upgrader.allows = () => immediateTask(() => false);
-  expect(await site.set(INDEX)).toBe("InvalidRequest");
-  const putPolicy = (action: string) =>
-    site.code(site.root, "PUT /docs?policy", {
-      body: JSON.stringify(policy(statement("Deny", action, "docs", { Principal: "*" }))),
-    });
-  expect([await putPolicy("s3:PutBucketWebsite"), await putPolicy("s3:Put*")]).toEqual([
-    "MalformedPolicy",
-    "ok",
-  ]);
-  site.table.upgrader.requireFinalized = () => {
-    throw new Error("not finalized");
-  };
-  await expect(site.user("ada", statement("Allow", "s3:DeleteBucketWebsite"))).rejects.toThrow(
-    "not finalized",
-  );
 });
 
 test("format 9 of S3: a stored site is served by its host", async () => {

@@ -8,12 +8,8 @@ import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { NODE_ID_PATTERN } from "../../../engine/base/ids.ts";
 import { envVariableOf } from "../../../engine/base/option-variable.ts";
-import {
-  callAdminPort,
-  catchEngineError,
-  mustBeAboveFloor,
-} from "../../../engine/calls/admin-client.ts";
-import { LOCATE_MS, namedNode, resolveCluster } from "../../../engine/client/cluster.ts";
+import { catchEngineError, mustBeAboveFloor } from "../../../engine/calls/admin-client.ts";
+import { LOCATE_MS, resolveCluster } from "../../../engine/client/cluster.ts";
 import { loadSettings } from "../../../engine/config/config.ts";
 import { isSealed } from "../../../engine/config/seal/record.ts";
 import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
@@ -37,7 +33,6 @@ import {
   installSteps,
   type WantedState,
 } from "../../../engine/operations/install/steps.ts";
-import { mustAllowSealing } from "../../../engine/operations/join/protection.ts";
 import { lockOwner } from "../../../engine/os/lock.ts";
 import { random } from "../../../engine/os/random.ts";
 import { selfCommand } from "../../../engine/os/self.ts";
@@ -67,7 +62,6 @@ import {
 
 const BINARY_PATH = "/usr/local/bin/cairn";
 const SECRET_BYTES = 32;
-const FINALIZE_MS = 10_000;
 
 export type InstallPlan = {
   readonly found: Survey;
@@ -159,7 +153,7 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
       );
     const service = serviceOf(found, given, changes, secret);
     const trial = await trySettings(service);
-    await mustBeSealable(found, trial);
+    mustGetSealKey(found, trial);
     const round = await askPeers(trial, others);
     const isFirst = !first || first.name === self;
     if (judgeSecret(found, { secret, source, round, isFirst }) === "ask") {
@@ -286,19 +280,14 @@ async function stepsTowards(
   );
 }
 
-/** Throws BAD_OPTION if the node would refuse to be sealed, or would not get the key that the caller has. */
-async function mustBeSealable({ dir, member }: Survey, trial: Trial): Promise<void> {
+/** Throws BAD_OPTION if the node would not get the key that the caller has. */
+function mustGetSealKey({ dir }: Survey, trial: Trial): void {
   if (isSealed(dir)) return;
   if (!trial.isSealed && process.env[SEAL_KEY_VARIABLE])
     throw new EngineError(
       "BAD_OPTION",
       `the service would not get ${SEAL_KEY_VARIABLE}: give --seal-key-file or --seal-key-command`,
     );
-  if (!trial.isSealed || member === null) return;
-  const own = namedNode(await resolveCluster(dir), member.name);
-  const state = await callAdminPort(own, "GET /finalize", FINALIZE_MS).catch(catchEngineError);
-  // A node that does not answer judges this itself, when it starts.
-  if (!(state instanceof EngineError)) mustAllowSealing(state.isFinalized ? state.release : 0);
 }
 
 /** Throws OLD_RELEASE if another member runs a release that this one would refuse. */

@@ -17,7 +17,6 @@ import { VolumeClient } from "../../client/volume.ts";
 import { restoredOrigin } from "../../csi/ownership.ts";
 import { makeDurableFolder } from "../../os/make-folder.ts";
 import { stateFolder } from "../../os/state-folder.ts";
-import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import { DEFAULT_MIRRORS } from "../../volume/map.ts";
 import { defaultQuorum } from "../../volume/quorums.ts";
 import {
@@ -62,7 +61,7 @@ export async function restoreVolume(
   await fill(blobs, saved, into, step);
   await restoreSettings(client, saved);
   await restoreClaim(client, saved);
-  await restoreSchedule(client, saved, into);
+  await restoreSchedule(client, saved);
 }
 
 /**
@@ -139,7 +138,7 @@ export async function restoreVolumeLive(
       }),
   });
   await restoreClaim(client, saved);
-  await restoreSchedule(client, saved, into);
+  await restoreSchedule(client, saved);
 }
 
 /** Whether a volume comes back as new. It may have been formatted and used before its data was saved. */
@@ -153,22 +152,11 @@ async function restoreClaim(client: VolumeClient, { name, claim }: SavedVolume):
   await client.request("POST /volumes/:name/set", { name, body });
 }
 
-/** Gives a complete volume its snapshot schedule back, unless the cluster's upgrade is not finalized. */
-async function restoreSchedule(
-  client: VolumeClient,
-  saved: SavedVolume,
-  into: Into,
-): Promise<void> {
+/** Gives a complete volume its snapshot schedule back. */
+async function restoreSchedule(client: VolumeClient, saved: SavedVolume): Promise<void> {
   const { name, snapshotSchedule } = saved;
   if (snapshotSchedule === undefined) return;
-  // A node of 0.9.0 answers for the upgrade to its own release.
-  const { release, isFinalized } = await client.request("GET /finalize", {});
-  if (isFinalized && release >= RELEASE_FORMAT)
-    await client.request("POST /volumes/:name/set", { name, body: { snapshotSchedule } });
-  else
-    into.logLine(
-      `the volume ${name} is restored without its snapshot schedule: after \`cairn node finalize\`, run \`cairn volume set ${name} --snapshot-schedule ${snapshotSchedule}\``,
-    );
+  await client.request("POST /volumes/:name/set", { name, body: { snapshotSchedule } });
 }
 
 const wantedMirrorsOf = ({ mirrors, wantedMirrors = DEFAULT_MIRRORS }: SavedVolume): number =>

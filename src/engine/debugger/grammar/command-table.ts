@@ -144,15 +144,10 @@ const kv: readonly CommandMapping[] = [
     },
   },
   {
-    name: "kv cas",
-    args: "KEY VALUE",
-    options: passed("--expect VALUE", "--expect-version VERSION", "--expect-absent"),
-  },
-  {
     name: "kv txn",
     options: {
       ...passed("--put PAIR", "--delete KEY", "--if-value PAIR", "--if-absent KEY"),
-      ...passed("--expect PAIR", "--expect-absent KEY", "--expect-revision PAIR"),
+      ...passed("--expect-revision PAIR"),
     },
   },
   { name: "kv get", args: "KEY", options: { "--local": "local" } },

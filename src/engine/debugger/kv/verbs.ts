@@ -82,7 +82,7 @@ function txnOf(words: VerbArgs): TxnOperation {
   const lease = BigInt(words.count("lease", 0));
   const [compares, success]: [Compare[], TxnOperation[]] = [[], []];
   for (let option = words.next(/^--/); option !== null; option = words.next(/^--/)) {
-    const isAbsence = option === "--if-absent" || option === "--expect-absent";
+    const isAbsence = option === "--if-absent";
     const text = words.next(/./) ?? "";
     const isPair = option !== "--delete" && !isAbsence;
     const at = isPair ? text.indexOf("=") : text.length;
@@ -94,7 +94,7 @@ function txnOf(words: VerbArgs): TxnOperation {
     const plain = { wantsPrev: false, keepsValue: false, keepsLease: false };
     if (option === "--put") success.push({ kind: "put", key, value: utf8(rest), lease, ...plain });
     else if (option === "--delete") success.push({ kind: "delete", ...keySpan(key), ...plain });
-    else if (option === "--if-value" || option === "--expect")
+    else if (option === "--if-value")
       compares.push({ ...equal, target: "value", value: utf8(rest) });
     else if (isAbsence) compares.push({ ...equal, target: "version" });
     else if (option !== "--expect-revision") throw words.refuse(`unknown option ${option}`);

@@ -54,15 +54,8 @@ function promote(sim: LogSim, words: VerbArgs): string[] {
   const id = nodeAmong(sim.log.scenario.nodeIds, words.text("node"));
   const backupquorum = words.has("quorum") ? words.count("quorum") : undefined;
   const isKeyGiven = words.key("key") !== null;
-  // Earlier releases promoted here without a key, so the verb assumes one. Only its status matches the
-  // real command.
-  const isKeyAssumed = !isKeyGiven && !sim.log.scenario.keyHolders.has(id);
-  const key = isKeyGiven || isKeyAssumed ? ANY_KEY : null;
+  const key = isKeyGiven ? ANY_KEY : null;
   function* command(deps: CommandDeps): Task<string[]> {
-    if (isKeyAssumed) {
-      const caveat = `${id} has no log.key: the real command needs --key, which is assumed here`;
-      deps.terminal.logLine(sim.world.trace.report("NOT_FOUND", caveat));
-    }
     if (isKeyGiven) sim.trial.gaps.push("whether the file of --key holds the log's key");
     const done = yield* promoteLog(deps, { node: adminNodeOf(id), backupquorum, key });
     return done === null ? [] : [promotionText(done)];

@@ -39,7 +39,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     summary:
       "write a key, at the leader or another node; with `start`, do not wait: `run` prints the answer",
     run({ scenario }, words) {
-      const [condition = null, ...more] = [words.key("if"), ...versionOptions(words, "if")].filter(
+      const [condition = null, ...more] = [words.key("if"), ...versionOptions(words)].filter(
         (each) => each !== null,
       );
       const expected = words.optionValue("if-value");
@@ -50,27 +50,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
         throw words.refuse(
           `ttl is ${ttlSeconds}s, expected ${TTL_SECONDS_MIN}s to ${TTL_SECONDS_MAX}s`,
         );
-      return putKey(scenario, words, "kv put", expected, condition, ttlSeconds);
-    },
-  },
-  {
-    name: "kv cas",
-    usages: [
-      "KEY VALUE --expect VALUE [at=NODE] [start]",
-      "KEY VALUE --expect-absent|--expect-version VERSION [at=NODE] [start]",
-      "KEY VALUE expect=VALUE [at=NODE] [start]",
-    ],
-    example: "kv cas lock held --expect-absent",
-    summary:
-      "compare and swap; an expected value is read first, and then the write requires the version that was read",
-    run({ scenario }, words) {
-      const expected = words.optionValue("expect");
-      const conditions = versionOptions(words, "expect").filter((each) => each !== null);
-      if (conditions.length !== (expected === null ? 1 : 0))
-        throw words.refuse(
-          "expected exactly one of --expect, --expect-version and --expect-absent",
-        );
-      return putKey(scenario, words, "kv cas", expected, conditions[0] ?? null);
+      return putKey(scenario, words, expected, condition, ttlSeconds);
     },
   },
   {
@@ -372,24 +352,23 @@ function conditionOf(
 }
 
 /** Reads `--NAME-absent` and `--NAME-version V`. Each gives the equivalent value of `if=`, or null. */
-const versionOptions = (words: VerbArgs, name: string): (string | null)[] => [
-  words.option(`${name}-absent`) ? "absent" : null,
-  words.optionValue(`${name}-version`),
+const versionOptions = (words: VerbArgs): (string | null)[] => [
+  words.option("if-absent") ? "absent" : null,
+  words.optionValue("if-version"),
 ];
 
 function putKey(
   scenario: ScriptedPaxos,
   words: VerbArgs,
-  name: string,
   expected: string | null,
   version: string | null,
-  ttlSeconds: number | null = null,
+  ttlSeconds: number | null,
 ): string[] {
   const [key, value] = [words.text("key"), words.text("value")];
   const { id, suffix } = readNodeArg(scenario, words);
   const isWaiting = !words.flag("start");
   words.done();
-  const text = `${name} ${key}${suffix}`;
+  const text = `kv put ${key}${suffix}`;
   const write = (condition: string | null): string[] => {
     const body = kvPutRequest(key, utf8(value), conditionOf(words, condition));
     if (ttlSeconds === null)

@@ -65,14 +65,6 @@ const changesDataDisk: Caveat = (sim, { words: [, typed = "", action], id }) => 
   return [];
 };
 
-const maySetSchedule: Caveat = ({ paxos, world, operations, volumes: { scenario } }) => {
-  const isEarly =
-    scenario.volumes.values().some((each) => scenario.mapOf(each).schedule !== undefined) &&
-    !paxos.nodeIds.some((id) => operations.nodeAt(id)?.finalizer.status() === true);
-  const text = "the real command refuses a snapshot schedule until `node finalize`";
-  return isEarly ? [world.trace.report("USAGE", text)] : [];
-};
-
 /** The caveat of each verb, by its name. */
 const CAVEATS: Readonly<Record<string, Caveat>> = {
   "log scrub": readsStandIns("log's entries"),
@@ -81,9 +73,6 @@ const CAVEATS: Readonly<Record<string, Caveat>> = {
   "node replace": discardsStore,
   "node remove": needsRoom,
   "volume add-mirror": needsRoom,
-  "volume create": maySetSchedule,
-  "volume clone": maySetSchedule,
-  "volume set": maySetSchedule,
   "data-disk": changesDataDisk,
   "lose-disk": (sim, { id }) => {
     recordLossAssumptions(sim, `node ${id}`, id);

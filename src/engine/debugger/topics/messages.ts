@@ -199,9 +199,6 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "volume.delete-assigned":
     "A node asks the store to delete the map of a volume, and names the attachment that it is assigned to.",
   "volume.list": "A node asks the store for the maps of all volumes.",
-  "volume.link": "A node turns a connection into a link for the messages of volumes.",
-  "volume.lane-link":
-    "A lane other than the first turns a connection into a link for the messages of volumes.",
   "volume.retire":
     "A node asks the store to keep an export name from being reused, or to allow that again.",
   "volume.name-req": "A node asks the store whether an export name is retired.",

@@ -5,7 +5,6 @@
 import { fromBase64, lenientText } from "../../base/bytes.ts";
 import { EngineError, unlessFailed } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { isFinalized } from "../../paxos/cluster/finalized.ts";
 import { type KvCommand, kvCommandCodec } from "../commands.ts";
 import type { RevisionStore } from "./store.ts";
 
@@ -30,16 +29,7 @@ export const importStep = (store: RevisionStore, base64: string): Promise<StepRe
 /** Runs one command of a restore in the same way. */
 export async function restoreStep(store: RevisionStore, base64: string): Promise<StepResult> {
   const kinds = ["restore-begin", "restore-stage", "restore-switch", "restore-drop"];
-  const command = commandIn(base64, kinds);
-  // The leader checks this too, but one of 0.9.0 would call the command malformed.
-  if (!store.view(isFinalized)) await store.catchUp();
-  if (!store.view(isFinalized))
-    throw new EngineError(
-      "USAGE",
-      "a restore of keys needs a finalized upgrade: upgrade every node, and run `cairn node finalize`",
-      { hint: "no node can go back to the previous release afterwards" },
-    );
-  return await runStep(store, command);
+  return await runStep(store, commandIn(base64, kinds));
 }
 
 /** What the record of requests says of a restore's command: its beginning and its switch, and no other. */

@@ -5,13 +5,11 @@
 import type { DaemonAnswer } from "../../assembly/assemble.ts";
 import { EngineError } from "../../base/errors.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
-import { futureOf, toPromise } from "../../host/task.ts";
-import { answerChunkZero, readsChunkZero } from "../../operations/disguises/chunk-zero.ts";
 import { RecentCallers } from "../../operations/join/callers.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { type Listener, listenLinks } from "../link/listener.ts";
-import { floorOf, identityOf } from "../link/member-links.ts";
+import { identityOf } from "../link/member-links.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import type { OpenMember } from "./opened.ts";
 import type { DaemonState } from "./state.ts";
@@ -24,19 +22,14 @@ export function listenOnPeerPort(
   const { node } = daemon;
   const callers = new RecentCallers(REAL_CLOCK);
   daemon.callers = callers;
-  const floor = floorOf(node);
-  floor.onRefusal = (peer, { message }) =>
-    daemon.events.error("node refused", { peer, detail: message });
+  const reportedRefusals = new Set<string>();
   return listenLinks({
-    floor,
     ...bindAddressOf(node.listen.peer),
     identity: identityOf(node),
     allow: () => daemon.config.allowed(),
     onRequest: (from, body) => {
       if (from !== node.self.name) callers.heard(from);
       if (replica.handles(body)) return replica.request(from, body);
-      if (readsChunkZero(body))
-        return toPromise(answerChunkZero(body, (each) => futureOf(daemon.s3.request(each))));
       if (daemon.requests.handles(body)) return daemon.requests.answer(body);
       if (daemon.s3.handles(body)) return daemon.s3.request(body);
       return log.request(from, body).then(wireAnswer);
@@ -44,6 +37,10 @@ export function listenOnPeerPort(
     moverOf: (use) => volumes()?.moverOf(use) ?? daemon.s3.moverOf(use),
     onRefused: ({ code, message: reason }) => {
       daemon.mark(`link.refused.${code}`, reason);
+      if (code === "OLD_RELEASE" && !reportedRefusals.has(reason)) {
+        reportedRefusals.add(reason);
+        daemon.events.error("node refused", { detail: reason });
+      }
       if (code === "HANDSHAKE_FAILED" || code === "PEER_UNKNOWN")
         daemon.events.access.log("access refused", { port: "peer", reason });
     },

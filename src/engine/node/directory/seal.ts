@@ -17,14 +17,10 @@ import { runKeyCommand, sealKeysIn } from "../../config/seal/sources.ts";
 import { openConfig, openText, sealConfig, sealText } from "../../config/seal/texts.ts";
 import type { SealKey } from "../../config/seal/words.ts";
 import { PUBLIC_CERT_FILES } from "../../config/security-config.ts";
-import { mustAllowSealing } from "../../operations/join/protection.ts";
 import { lockFile } from "../../os/lock.ts";
 import { CONFIG_LIMIT, readTextSync } from "../../os/read-whole.ts";
 import { replaceFile } from "../../os/replace-file.ts";
-import { clusterFormatOf } from "../../paxos/cluster/finalized.ts";
-import { storedView } from "../../paxos/services/view.ts";
 import { syncFolder } from "../../store/os/file-system.ts";
-import { versionsIn } from "../../store/versions.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { OLD_CONFIG_FILE } from "./cluster-folder.ts";
 
@@ -111,19 +107,6 @@ async function perform({ path, text }: Change): Promise<void> {
   await former.sync();
 }
 
-/** Throws BAD_OPTION if the stopped node's cluster can still go back to 0.9.0. */
-async function mustBeFinalized(dir: string): Promise<void> {
-  if (!existsSync(join(dir, CONFIG_FILE))) return;
-  const { openDisk } = await import("../store/disk.ts");
-  const disk = await openDisk(dir, { create: false, withoutLog: true });
-  try {
-    using snap = disk.snapshot();
-    if (versionsIn(snap).last > 0) mustAllowSealing(clusterFormatOf(storedView(snap)));
-  } finally {
-    await disk.close();
-  }
-}
-
 /** Throws unless the next start can count on this key. */
 function mustBeLasting({ tokenFiles = [] }: NamedFiles, { key, source }: SealSetting): void {
   if (source?.kind === "file" && tokenFiles.includes(source.name))
@@ -155,7 +138,6 @@ export async function applySeal(
   const isRecorded = Bun.deepEquals(found, wanted);
   if (isRecorded && changesFor(node, key).length === 0) return;
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
-  if (found === null) await mustBeFinalized(dir);
   if (setting !== null && !isRecorded) mustBeLasting(node, setting);
   const changes = changesFor(node, key);
   // The record names the previous key until no file needs that, so no start can leave it out too early.

@@ -5,12 +5,11 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { OpenCalls } from "../../host/calls.ts";
-import { Future, spawn } from "../../host/task.ts";
-import { callAnyRelease, isNewRequest } from "../../operations/disguises/chunk-zero.ts";
+import { Future } from "../../host/task.ts";
 import { FOR_REQUESTS, type LinkUse } from "../../wire/link-messages.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { type Link, openLink } from "../link/link.ts";
-import { addressLookup, floorOf, type LinkConfig } from "../link/member-links.ts";
+import { addressLookup, type LinkConfig } from "../link/member-links.ts";
 import { DATA_BACKOFF_MAX_MS, LinkPool } from "./link-pool.ts";
 
 /** The limit on queued bytes. It exceeds what all transfers of an S3 gateway can have in flight. */
@@ -19,11 +18,8 @@ const QUEUE_BYTES_MAX = 256 * 1_024 * 1_024;
 export class MemberCalls {
   private readonly links: LinkPool<Link>;
   private readonly calls = new OpenCalls<Answer>(0, (_, reason) => refused("UNAVAILABLE", reason));
-  private readonly config: LinkConfig;
-  private isClosed = false;
 
   constructor(config: LinkConfig, use: LinkUse = FOR_REQUESTS) {
-    this.config = config;
     const addressOf = addressLookup(config);
     this.links = new LinkPool({
       backoffMaxMs: DATA_BACKOFF_MAX_MS,
@@ -40,15 +36,6 @@ export class MemberCalls {
   }
 
   call(to: NodeId, request: WireRequest): Future<Answer> {
-    if (!isNewRequest(request)) return this.send(to, request);
-    const verdict = floorOf(this.config).verdictOn(to);
-    const called = spawn(callAnyRelease(to, verdict, request, (each) => this.send(to, each)));
-    const answer = new Future<Answer>();
-    called.onDone(() => this.isClosed || answer.resolve(called.result()));
-    return answer;
-  }
-
-  private send(to: NodeId, request: WireRequest): Future<Answer> {
     const answer = new Future<Answer>();
     const link = this.links.linkTo(to);
     if (link instanceof EngineError) return answer.resolve(refused("UNAVAILABLE", link.message));
@@ -67,7 +54,6 @@ export class MemberCalls {
 
   /** Closes all links. Pending calls never complete. */
   close(): void {
-    this.isClosed = true;
     this.links.close();
   }
 }

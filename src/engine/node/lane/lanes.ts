@@ -9,7 +9,6 @@ import type { NodeId } from "../../base/ids.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { toPromise } from "../../host/task.ts";
-import type { ReleaseFloor } from "../../operations/disguises/release-probe.ts";
 import { startThread } from "../../os/self.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";
@@ -17,7 +16,6 @@ import type { AssignedDisk } from "../host/lane-disks.ts";
 import { clientMemoryTotals } from "../http/client-memory.ts";
 import type { ClientTrust } from "../http/tls-sessions.ts";
 import type { MovedChannel } from "../link/channel.ts";
-import { floorOf } from "../link/member-links.ts";
 import type { LaneCalls, LaneKind, LaneStart, MainThreadCalls } from "./protocol.ts";
 import { ThreadChannel } from "./thread-channel.ts";
 
@@ -34,7 +32,7 @@ export class Lane {
   private readonly ended = Promise.withResolvers<void>();
   private isClosing = false;
 
-  constructor(start: LaneStart, hooks: LaneHooks, floor: ReleaseFloor) {
+  constructor(start: LaneStart, hooks: LaneHooks) {
     const fail = (error: EngineError): void => {
       this.channel.close(error);
       if (!this.isClosing) hooks.halt(error);
@@ -55,7 +53,6 @@ export class Lane {
     this.pipe = this.channel.pipe("lane");
     this.pipe.serve<MainThreadCalls>({
       ask: hooks.ask,
-      verdictOn: (member) => toPromise(floor.verdictOn(member)),
       mark: hooks.mark,
       logAccess: hooks.logAccess,
       diskFailed: (key, reason) => hooks.dataDisks.failed(key, reason),
@@ -131,11 +128,7 @@ export class Lanes {
     const counts = { lanes: this.node.lanes, chunkLanes: this.node.chunkLanes };
     const config = { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, ...counts };
     const { duty, hooks } = this;
-    const lane = new Lane(
-      { duty, number, config, disks: this.disksOf(number) },
-      hooks,
-      floorOf(this.node),
-    );
+    const lane = new Lane({ duty, number, config, disks: this.disksOf(number) }, hooks);
     this.running.set(number, lane);
     return lane;
   }

@@ -8,7 +8,6 @@ import type { NodeId } from "../../base/ids.ts";
 import type { MemberConfig, NodeConfig } from "../../config/config.ts";
 import type { MarkText } from "../../host/mark.ts";
 import type { LogAccess } from "../../http/access.ts";
-import type { ReleaseVerdict } from "../../operations/disguises/release-probe.ts";
 import type { UnappliedChanges } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
@@ -43,8 +42,6 @@ export type LaneStart = {
 export type MainThreadCalls = {
   /** Sends a request to the node's replica. */
   ask(request: WireRequest, timeoutMs?: number): Promise<Answer>;
-  /** Asks the main thread's floor, which usually knows already. */
-  verdictOn(member: NodeId): Promise<ReleaseVerdict>;
   mark(name: string, text?: MarkText): void;
   readonly logAccess: LogAccess;
   halt(code: ErrorCode, detail: string): void;

@@ -7,7 +7,6 @@ import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { EngineError } from "../../base/errors.ts";
 import { LANES_MAX } from "../../config/lanes-config.ts";
 import { toPromise } from "../../host/task.ts";
-import { attempt } from "../../operations/tasks.ts";
 import { refused } from "../../wire/messages.ts";
 import type { LaneHostOptions } from "../host/host.ts";
 import { LaneDisks } from "../host/lane-disks.ts";
@@ -15,7 +14,7 @@ import { shareWriteBuffers } from "../host/write-buffers.ts";
 import { joinClientMemory } from "../http/client-memory.ts";
 import { logRefusedCertificates, trustClients } from "../http/tls-sessions.ts";
 import { Connections } from "../link/listener.ts";
-import { allowedPeersOf, floorOf, identityOf } from "../link/member-links.ts";
+import { allowedPeersOf, identityOf } from "../link/member-links.ts";
 import { IDLE_CHECK_MS, idleHeapShrinker, REAL_IDLE_DEPS } from "./idle.ts";
 import type { LaneCalls, LaneConfig, LaneStart, MainThreadCalls } from "./protocol.ts";
 import { ThreadChannel } from "./thread-channel.ts";
@@ -30,10 +29,6 @@ const ofChunks = start.duty === "chunks" ? await import("../s3/lane.ts") : null;
 const ofReads = start.duty === "reads" ? await import("./reader.ts") : null;
 const channel = new ThreadChannel(parentPort as MessagePort);
 const main = channel.pipe<MainThreadCalls>("lane");
-floorOf(config, function* (member) {
-  const verdict = yield* attempt(main.call("verdictOn", member)[Symbol.iterator]());
-  return verdict instanceof EngineError ? "down" : verdict;
-});
 let allowed = allowedPeersOf(config.members);
 logRefusedCertificates((message, fields) => main.notify("logAccess", message, fields));
 

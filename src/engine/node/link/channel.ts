@@ -104,9 +104,6 @@ export class Channel {
   private sealer: FrameEncryptor | null = null;
   private opener: FrameDecryptor | null = null;
   private readonly decoder: FrameDecoder;
-  /** Whether payloads stay in `early` after the handshake too. */
-  private isOutputHeld = false;
-  private whenOver: (() => void) | null = null;
   /** Plaintext payloads queued before the handshake finished. */
   private early: (readonly Uint8Array[])[] = [];
   private outbox: Uint8Array[] = [];
@@ -209,7 +206,7 @@ export class Channel {
   /** Queues one frame. Returns whether the caller may reuse `parts`, which is false during the handshake. */
   send(parts: readonly Uint8Array[]): boolean {
     if (this.isOver) return true;
-    if (this.sealer === null || this.isOutputHeld) {
+    if (this.sealer === null) {
       this.early.push(parts);
       for (const part of parts) this.waitingBytes += part.length;
       return false;
@@ -220,39 +217,12 @@ export class Channel {
     return true;
   }
 
-  /** Keeps all frames back until `sendHeld`. */
-  holdOutput(): void {
-    this.isOutputHeld = true;
-  }
-
-  /** Sends `first`, and then the frames that were kept back. The handshake must be done. */
-  sendHeld(first: readonly Uint8Array[] | null = null): void {
-    this.isOutputHeld = false;
+  /** Sends the frames that were queued during the handshake. */
+  private sendEarly(): void {
     const early = this.early;
     this.early = [];
     for (const part of early.flat()) this.waitingBytes -= part.length;
-    if (first !== null) this.send(first);
     for (const parts of early) this.send(parts);
-  }
-
-  /** Stops reading at the frame that is being delivered. The returned function delivers it again, and reads on. */
-  postpone(payload: Uint8Array): () => void {
-    const { session } = this;
-    this.setReading(false);
-    return () => {
-      if (this.isOver) return;
-      this.isReading = true;
-      this.socket?.resume();
-      this.session = session;
-      this.hooks.frame(payload);
-      this.session = null;
-      this.pump();
-    };
-  }
-
-  /** Calls `listener` once when the channel has ended, in whichever way. */
-  onOver(listener: () => void): void {
-    this.whenOver = listener;
   }
 
   private put(piece: Uint8Array): void {
@@ -278,7 +248,6 @@ export class Channel {
       this.finish();
       return;
     }
-    this.isOutputHeld = false; // what was kept back is never sent
     this.isFlushPlanned = true; // flushed below, together with the queue
     this.send([]);
     this.phase = "leaves";
@@ -301,8 +270,6 @@ export class Channel {
     this.early = [];
     this.outbox = [];
     this.waitingBytes = 0;
-    this.whenOver?.();
-    this.whenOver = null;
     this.socket?.end(); // not `terminate`: a reset would hide from the peer that it was refused
   }
 
@@ -372,7 +339,7 @@ export class Channel {
     const { session } = step.next;
     this.handshake = null;
     this.start(session);
-    if (!this.isOutputHeld) this.sendHeld();
+    this.sendEarly();
     this.hooks.opened(session);
   }
 

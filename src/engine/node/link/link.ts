@@ -11,9 +11,6 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import { DEAD_LINK_MS, LinkWatch } from "../../host/link-watch.ts";
-import { toPromise } from "../../host/task.ts";
-import { firstRequestOf } from "../../operations/disguises/first-request.ts";
-import { type ReleaseFloor, refusalOf } from "../../operations/disguises/release-probe.ts";
 import { greetingOf } from "../../operations/floor.ts";
 import { random } from "../../os/random.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
@@ -112,8 +109,6 @@ export type LinkAddress = {
   readonly peerKey: Uint8Array;
   /** What the greeting says that the link is for. The default is `FOR_REQUESTS`. */
   readonly use?: LinkUse;
-  /** Finds out whether the peer knows the greeting. Only its own probes go without, and greet by themselves. */
-  readonly floor?: ReleaseFloor;
 };
 
 export type LinkOptions = LinkAddress & {
@@ -166,25 +161,16 @@ export const openStream = (address: LinkAddress, hooks: Omit<ChannelHooks, "open
   openChannel(address, CHANNEL_LIMITS, hooks);
 
 /**
- * Starts connecting a channel, which sends nothing until the floor has accepted the peer. Its first frame
- * is then the greeting, and the first one back is the answer to that, which `hooks` do not get.
+ * Starts connecting a channel. Its first frame is the greeting, and the first one back is the answer to
+ * that, which `hooks` do not get.
  */
 function openChannel(
   address: LinkAddress,
   limits: ChannelLimits,
   hooks: Omit<ChannelHooks, "opened">,
 ): Channel {
-  const { to, floor, use = FOR_REQUESTS } = address;
-  let awaitsWelcome = false;
-  const greet = async (floor: ReleaseFloor): Promise<void> => {
-    channel.onOver(floor.opened(to));
-    const verdict = await toPromise(floor.verdictOn(to));
-    const refusal = refusalOf(to, verdict);
-    if (refusal !== null) return channel.fail(refusal);
-    awaitsWelcome = verdict === "current";
-    const first = awaitsWelcome ? greetingOf(use) : firstRequestOf(use);
-    channel.sendHeld(first && requests.encodePieces(first, 0)); // no request has this ID
-  };
+  const { to, use = FOR_REQUESTS } = address;
+  let awaitsWelcome = true;
   const takeWelcome = (payload: Uint8Array): void => {
     awaitsWelcome = false;
     const answer = channel.attempt(() => readPayload(payload, answers))?.body;
@@ -196,18 +182,14 @@ function openChannel(
     first: startClient(identityKeys(address.identity), address.peerKey, newEphemeralSeed()),
     allows: () => true, // the client's allow list is the one key that it asked for
     hooks: {
-      opened: () => void (floor && greet(floor)),
+      opened: () => undefined,
       frame: (payload) => (awaitsWelcome ? takeWelcome(payload) : hooks.frame(payload)),
       drained: () => hooks.drained(),
-      closed: (reason) => {
-        if (awaitsWelcome) floor?.doubt(to);
-        hooks.closed(reason);
-      },
+      closed: (reason) => hooks.closed(reason),
     },
   });
-  if (floor !== undefined) channel.holdOutput();
+  channel.send(requests.encodePieces(greetingOf(use), 0)); // no request has this ID
   void dial(channel, address);
-  floor?.verdictOn(to);
   return channel;
 }
 

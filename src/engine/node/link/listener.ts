@@ -8,15 +8,7 @@
 import { freeBuffer, toHex } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { toPromise } from "../../host/task.ts";
-import { useToldBy } from "../../operations/disguises/first-request.ts";
-import {
-  RELEASE_ANSWER,
-  type ReleaseFloor,
-  refusalOf,
-  verdictOnProber,
-} from "../../operations/disguises/release-probe.ts";
-import { judgeGreeting, WELCOME } from "../../operations/floor.ts";
+import { belowFloorError, judgeGreeting, WELCOME } from "../../operations/floor.ts";
 import { descriptorShare } from "../../os/descriptors.ts";
 import { type Endpoint, listenError } from "../../os/endpoint.ts";
 import { memoryLimit } from "../../os/memory-limit.ts";
@@ -96,8 +88,6 @@ type ConnectionOptions = {
    * removed key is disconnected at once.
    */
   allow(): ReadonlyMap<string, NodeId>;
-  /** Judges the release of a peer that does not greet, before its first request is served. */
-  readonly floor?: ReleaseFloor;
   /** Handles a peer's request. An EngineError becomes a `refused` answer; any other error stops the node. */
   onRequest(from: NodeId, body: WireRequest): Promise<Answer>;
   /**
@@ -153,8 +143,8 @@ type Connection = {
   readonly channel: Channel;
   /** The authenticated peer, or null until the handshake is done. */
   peer: { readonly node: NodeId; readonly keyHex: string } | null;
-  /** Whether the peer's release has been accepted. */
-  isJudged: boolean;
+  /** Whether the peer's greeting has been accepted. */
+  isGreeted: boolean;
   stream: StreamHooks | null;
   inFlightCount: number;
   heldBytes: number;
@@ -262,7 +252,7 @@ export class Connections {
     const connection: Connection = {
       channel,
       peer: null,
-      isJudged: false,
+      isGreeted: false,
       stream: null,
       inFlightCount: 0,
       heldBytes: 0,
@@ -328,8 +318,6 @@ export class Connections {
       return;
     }
     connection.peer = { node, keyHex };
-    if (this.options.floor !== undefined)
-      connection.channel.onOver(this.options.floor.opened(node));
     const others = [...this.open].filter(
       (each) => each.peer?.keyHex === keyHex && each.stream === null,
     );
@@ -358,13 +346,14 @@ export class Connections {
     const request = channel.attempt(() => readPayload(payload, knownRequests));
     if (request === null) return;
     const { requestId, body } = request;
-    if (body === null) {
+    if (body?.kind === "link.greeting")
+      this.greet(connection, peer.node, { requestId, body, payload });
+    else if (!connection.isGreeted)
+      this.turnAway(connection, requestId, belowFloorError(peer.node));
+    else if (body === null) {
       const text = `${this.options.identity.node} has no request with the tag ${payload[REQUEST_ID_BYTES]}`;
       this.reply(connection, requestId, refused("UNKNOWN_REQUEST", text));
-    } else if (body.kind === "link.greeting")
-      this.greet(connection, peer.node, { requestId, body, payload });
-    else if (!this.takeUngreeted(connection, peer.node, { requestId, body, payload }))
-      void this.serve(connection, peer.node, { requestId, body, payload });
+    } else void this.serve(connection, peer.node, { requestId, body, payload });
   }
 
   private reply(connection: Connection, requestId: number, answer: Answer): void {
@@ -383,8 +372,7 @@ export class Connections {
       this.turnAway(connection, request.requestId, use);
       return;
     }
-    this.options.floor?.learn(from, "current");
-    connection.isJudged = true;
+    connection.isGreeted = true;
     if (this.settle(connection, from, use, request))
       this.reply(connection, request.requestId, WELCOME);
   }
@@ -411,38 +399,6 @@ export class Connections {
     this.forget(connection);
     this.count(reason);
     connection.channel.close();
-  }
-
-  /** Handles what 0.9.0 has in place of a greeting. Returns false if the request is to be served now. */
-  private takeUngreeted(connection: Connection, from: NodeId, request: Received): boolean {
-    const { floor } = this.options;
-    const verdict = verdictOnProber(request.body);
-    if (verdict !== null) {
-      floor?.learn(from, verdict);
-      this.reply(connection, request.requestId, RELEASE_ANSWER);
-      return true;
-    }
-    if (floor !== undefined && !connection.isJudged) {
-      void this.judge(connection, from, floor, request.payload);
-      return true;
-    }
-    const use = useToldBy(request.body);
-    if (use === null) return false;
-    return !this.settle(connection, from, use, request) || connection.stream !== null;
-  }
-
-  /** Holds a connection at its first request until the floor has decided. */
-  private async judge(
-    connection: Connection,
-    from: NodeId,
-    floor: ReleaseFloor,
-    payload: Uint8Array,
-  ): Promise<void> {
-    const goOn = connection.channel.postpone(payload);
-    const refusal = refusalOf(from, await toPromise(floor.verdictOn(from)));
-    if (refusal !== null) return connection.channel.fail(refusal);
-    connection.isJudged = true;
-    goOn();
   }
 
   private async move(

@@ -8,13 +8,8 @@ import { freeBuffer, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, REGISTER } from "../../base/ids.ts";
 import type { MemberConfig, NodeConfig } from "../../config/config.ts";
-import { DEAD_LINK_MS } from "../../host/link-watch.ts";
-import { type Task, taskOf, toPromise } from "../../host/task.ts";
-import {
-  probeRelease,
-  ReleaseFloor,
-  type ReleaseVerdict,
-} from "../../operations/disguises/release-probe.ts";
+import { greetingOf } from "../../operations/floor.ts";
+import { FOR_REQUESTS } from "../../wire/link-messages.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { type LinkPurpose, linkPurposeOf } from "../../wire/paxos-messages.ts";
 import type { OpenTransport } from "../../wire/transport.ts";
@@ -43,44 +38,22 @@ export const linkAddressOf = (identity: LinkIdentity, member: MemberConfig): Lin
   peerKey: member.key,
 });
 
-const floors = new WeakMap<LinkConfig, ReleaseFloor>();
-
-/** Returns the floor that the links of one config share. A worker thread first calls this with a `probe` of its own. */
-export function floorOf(
-  node: LinkConfig,
-  probe = (to: NodeId): Task<ReleaseVerdict> => probeMember(node, to),
-): ReleaseFloor {
-  return floors.getOrInsertComputed(node, () => new ReleaseFloor(node.self.name, probe));
-}
-
-/** Asks a member for its release on a link of its own, since the first frame of another link picks its thread. */
-function* probeMember(node: LinkConfig, to: NodeId): Task<ReleaseVerdict> {
-  const member = node.members.find(({ name }) => name === to);
-  if (member === undefined) return "down";
-  return yield* probeAt(linkAddressOf(identityOf(node), member), DEAD_LINK_MS);
-}
-
-const probeAt = (address: LinkAddress, withinMs: number): Task<ReleaseVerdict> =>
-  probeRelease((request) => taskOf(callOnce(address, request, withinMs)));
-
-/**
- * Whether a member answers at an address that the config does not have yet. It gets only the probe for
- * its release, since before any other request both floors would dial the addresses of their configs.
- */
+/** Whether a member answers a greeting at an address that the config does not have yet. */
 export async function answersAt(
   node: LinkConfig,
   member: MemberConfig,
   withinMs: number,
 ): Promise<boolean> {
-  return (await toPromise(probeAt(linkAddressOf(identityOf(node), member), withinMs))) !== "down";
+  const address = linkAddressOf(identityOf(node), member);
+  return !((await callOnce(address, greetingOf(FOR_REQUESTS), withinMs)) instanceof EngineError);
 }
 
 /** Returns a function that looks up a member's current address and key, or throws UNKNOWN_NODE. */
 export function addressLookup(node: LinkConfig): (to: NodeId) => LinkAddress {
-  const [identity, floor] = [identityOf(node), floorOf(node)];
+  const identity = identityOf(node);
   return (to) => {
     const member = node.members.find(({ name }) => name === to);
-    if (member !== undefined) return { ...linkAddressOf(identity, member), floor };
+    if (member !== undefined) return linkAddressOf(identity, member);
     const names = node.members.map(({ name }) => name).join(", ");
     throw new EngineError("UNKNOWN_NODE", `unknown node ${to}; the nodes are ${names}`);
   };

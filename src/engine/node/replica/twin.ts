@@ -9,7 +9,7 @@ import type { MemberConfig, NodeConfig } from "../../config/config.ts";
 import { endpointText } from "../../os/endpoint.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { callOnce } from "../link/link.ts";
-import { floorOf, identityOf, linkAddressOf } from "../link/member-links.ts";
+import { identityOf, linkAddressOf } from "../link/member-links.ts";
 import { probeRequestOf } from "./replica.ts";
 
 /** The timeout of the probe for a duplicate process. It is short, since it can delay every start. */
@@ -36,11 +36,7 @@ export function callMemberOnce(
   body: WireRequest,
   withinMs: number,
 ): Promise<Answer | EngineError> {
-  return callOnce(
-    { ...linkAddressOf(identityOf(node), member), floor: floorOf(node) },
-    body,
-    withinMs,
-  );
+  return callOnce(linkAddressOf(identityOf(node), member), body, withinMs);
 }
 
 /** Probes a member. Returns null if it replies, and otherwise the reason why it did not. */

@@ -4,8 +4,6 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import { NO_TOPOLOGY } from "../../base/zones.ts";
-import type { ReleaseFloor } from "../../operations/disguises/release-probe.ts";
-import { disguised, isProbe } from "../../operations/disguises/volume-zero.ts";
 import type { BufferPool } from "../../volume/buffer-pool.ts";
 import {
   type MemberLayout,
@@ -17,7 +15,6 @@ import type { LaneContext } from "../../volume/lanes.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
-import { floorOf } from "../link/member-links.ts";
 import type { VolumeLinks } from "./links.ts";
 
 export class NodeVolumeHost extends LaneHost implements VolumeHost {
@@ -30,7 +27,6 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
   counter: number;
   memberLayout: MemberLayout = { places: NO_TOPOLOGY, leaving: [] };
   private readonly messages: VolumeLinks;
-  private readonly floor: ReleaseFloor;
 
   constructor(
     options: LaneHostOptions & { config: LaneConfig },
@@ -38,7 +34,6 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
     { counter, lane, pass }: Pick<NodeVolumeHost, "counter" | "lane" | "pass">,
   ) {
     super(options, lane.count);
-    this.floor = floorOf(options.config);
     this.lane = lane;
     this.pass = pass;
     this.limits = { ...VOLUME_LIMITS, ...options.config.volumes };
@@ -48,12 +43,7 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
   }
 
   send(to: NodeId, message: VolumeMessage): void {
-    if (isProbe(message)) {
-      const verdict = this.floor.verdictOn(to);
-      verdict.onDone(() =>
-        this.messages.send(to, verdict.result() === "current" ? message : disguised(message)),
-      );
-    } else this.messages.send(to, message);
+    this.messages.send(to, message);
   }
 
   release(message: VolumeMessage): void {

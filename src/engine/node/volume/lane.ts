@@ -12,7 +12,6 @@ import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import type { Task } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
-import { undisguised } from "../../operations/disguises/volume-zero.ts";
 import { handOverVolumes } from "../../operations/drain.ts";
 import { volumeBacklog } from "../../volume/backlog.ts";
 import type { MemberLayout } from "../../volume/host.ts";
@@ -148,7 +147,7 @@ class OpenVolumes {
     const use: LinkUse = { purpose: "volumes", lane: lane.number };
     this.links = new VolumeLinks(config.self.name, {
       dial: (to, hooks) => openStream({ ...addressOf(to), use }, hooks),
-      receive: (from, message) => this.host.isOver || this.node.receive(from, undisguised(message)),
+      receive: (from, message) => this.host.isOver || this.node.receive(from, message),
       lost: (peer) => {
         if (lane.count > 1) main.notify("lost", peer);
         this.node.lost(peer);

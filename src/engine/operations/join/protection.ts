@@ -76,18 +76,3 @@ export function logTokenDefaults({ values: { listen = {} } }: Start, inherited: 
   const isSecret = inherited["logToken"] === (inherited["joinToken"] ?? inherited["adminToken"]);
   return isSecret && file !== undefined ? { ...without, logTokenFile: file } : {};
 }
-
-/** The first format of the `cluster` service whose nodes may be sealed. 0.9.0 cannot read sealed files. */
-const SEAL_FORMAT = 9;
-
-/** Throws BAD_OPTION while a node of a cluster with this format must be able to go back to 0.9.0. */
-export function mustAllowSealing(clusterFormat: number): void {
-  if (clusterFormat >= SEAL_FORMAT) return;
-  throw new EngineError(
-    "BAD_OPTION",
-    "the upgrade is not finalized, and the earlier release cannot read sealed secrets",
-    {
-      hint: "run every node on this release without a seal key, then `cairn node finalize`, and then seal them",
-    },
-  );
-}

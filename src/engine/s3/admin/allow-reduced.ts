@@ -5,7 +5,6 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { bucketNamed } from "../api/usage.ts";
 import { readBarrier } from "../chunks/deps.ts";
-import { ACCESS_FORMAT } from "../metadata/format.ts";
 import { rowKeys } from "../metadata/schema.ts";
 import type { S3Node } from "../service/node.ts";
 
@@ -34,7 +33,6 @@ export function* setReducedAllowance(
     bucket === undefined
       ? null
       : { by: "", bucket, bucketId: table.deps.read((rows) => bucketNamed(rows, bucket)).id };
-  yield* table.upgrader.requireFinalized(ACCESS_FORMAT, "allowing the reduced class");
   const { error } = yield* table.commit(
     named === null
       ? { kind: "allow-reduced", isAllowed }

@@ -11,7 +11,6 @@ import { editUndeclared } from "../identity/edit.ts";
 import { checkGrants } from "../identity/grants.ts";
 import { refuseDeclared, touchesOfPlainKey } from "../identity/owners.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { ACCESS_FORMAT, isS3FormatAllowed } from "../metadata/format.ts";
 import { isParentGone } from "../metadata/identities.ts";
 import {
   GRANT_COUNT_MAX,
@@ -242,9 +241,7 @@ function* mustBeRevocable({ table }: S3Admin, accessKey: string): Task {
   if (row === null || row.isRevoked) return;
   const section = row.identity?.parent ? "serviceAccounts" : "users";
   if (row.identity !== null) yield* refuseDeclared(table, [{ section, name: accessKey }]);
-  // Until the upgrade is finalized, a revocation is the only way to shut out a key that stands alone.
-  else if (table.deps.read((rows) => isS3FormatAllowed(rows, ACCESS_FORMAT)))
-    yield* refuseDeclared(table, touchesOfPlainKey(accessKey, "secret"));
+  else yield* refuseDeclared(table, touchesOfPlainKey(accessKey, "secret"));
 }
 
 /** Revokes a key for good. With `freesName` it deletes a user or a service account, as `s3 user delete` does. */

@@ -14,7 +14,7 @@ import {
 
 type Counted = "version" | "underReplicated" | "lostChunks" | "suspects" | "copyCount";
 
-/** The fields of `GET /s3/status` that count. A node that is not ready omits some, and so does 0.9.0. */
+/** The fields of `GET /s3/status` that count. A node that is not ready omits some. */
 export type ChunkStatus = Readonly<Partial<Record<Counted, number | undefined>>> & {
   readonly id: string;
   readonly isMaster: boolean;

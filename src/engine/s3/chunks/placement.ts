@@ -286,8 +286,7 @@ export class Placement {
     else this.failed(node);
     if (node !== this.deps.self) this.recordPing(node, sentMs);
     const room = isLowOnSpace ? yield* askRoom(this.deps, node) : null;
-    if (room !== null && room !== "untold" && this.lowOnSpace.has(node))
-      this.lowOnSpace.set(node, room.bytes);
+    if (room !== null && this.lowOnSpace.has(node)) this.lowOnSpace.set(node, room.bytes);
   }
 
   private recordPing(node: NodeId, sentMs: number): void {

@@ -7,9 +7,8 @@ import type { S3Deps } from "./deps.ts";
 
 export type Room = { readonly bytes: number; readonly isShort: boolean };
 
-/** Returns null if the node does not answer, and "untold" if it runs 0.9.0. */
-export function* askRoom(deps: S3Deps, node: NodeId): Task<Room | "untold" | null> {
+/** Returns null if the node does not answer. */
+export function* askRoom(deps: S3Deps, node: NodeId): Task<Room | null> {
   const answer = yield* deps.call(node, { kind: "chunk.room" });
-  if (answer.kind === "chunk.room-is") return { bytes: answer.bytes, isShort: answer.isShort };
-  return answer.kind === "refused" && answer.code === "UNKNOWN_REQUEST" ? "untold" : null;
+  return answer.kind === "chunk.room-is" ? { bytes: answer.bytes, isShort: answer.isShort } : null;
 }

@@ -9,12 +9,7 @@ import { waitAtMost } from "../../host/host.ts";
 import { allOf, type Future, spawn, type Task } from "../../host/task.ts";
 import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import type { AnswerOf } from "../../wire/messages.ts";
-import {
-  assuredS3Format,
-  FLOOR_S3_FORMAT,
-  isS3FormatAllowed,
-  s3FormatOf,
-} from "../metadata/format.ts";
+import { assuredS3Format, FLOOR_S3_FORMAT, s3FormatOf } from "../metadata/format.ts";
 import { commit, type S3Deps } from "./deps.ts";
 
 const ANSWER_MS = 2_000;
@@ -46,24 +41,6 @@ export class FormatUpgrader {
       this.attempts.set(format, attempt);
     }
     yield* attempt;
-  }
-
-  /** Raises the rows to `format` and returns true, or returns false if that waits for `node finalize`. */
-  *allows(format: number): Task<boolean> {
-    if (!this.deps.read((rows) => isS3FormatAllowed(rows, format))) return false;
-    yield* this.require(format);
-    return true;
-  }
-
-  /**
-   * Raises the rows to `format`. If that waits for `node finalize`, it throws USAGE, which names the
-   * `feature` and what can be done `meanwhile`.
-   */
-  *requireFinalized(format: number, feature: string, meanwhile?: string): Task {
-    if (yield* this.allows(format)) return;
-    throw new EngineError("USAGE", `${feature} needs a finalized upgrade`, {
-      hint: `upgrade every node and run \`cairn node finalize\`, which rules out 0.9.0${meanwhile === undefined ? "" : `; ${meanwhile}`}`,
-    });
   }
 
   /** Explains why some of these nodes may not run this release, or returns null if all do. */

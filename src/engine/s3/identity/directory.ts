@@ -141,8 +141,6 @@ export class Directory {
   readonly issuers = new RowMap(issuerKeys.issuer, issuerRow);
   readonly roles = new RowMap(issuerKeys.role, roleRow);
   readonly revocations = new RowMap(issuerKeys.revocation, revocationRow);
-  /** The texts of the policies that the changes store. */
-  readonly newPolicies: string[] = [];
   /** For each name that a bucket's policy allows something, one such bucket. It is read only if a key was deleted. */
   readonly allowedIn = new Map<string, string>();
   readonly revision: number;
@@ -252,7 +250,6 @@ export class Directory {
     checkName("policy", name);
     const [text, old] = [checkedPolicy(given), this.policies.get(name)];
     if (old?.text === text) return;
-    this.newPolicies.push(text);
     const createdMs = old?.createdMs ?? this.nowMs;
     if (old === null) checkCount("named policies", this.policies.size + 1, POLICY_COUNT_MAX);
     this.policies.set(name, { text, createdMs, updatedMs: this.nowMs });
@@ -339,7 +336,6 @@ export class Directory {
       throw usage("a description is one line of at most 1024 bytes");
     checkExpiry(expiresMs);
     const inlinePolicy = policy === null ? null : checkedPolicy(policy, INLINE_POLICY_BYTES_MAX);
-    if (inlinePolicy !== null) this.newPolicies.push(inlinePolicy);
     this.setKey(name, change, { ...old, inlinePolicy, expiresMs, description });
   }
 

@@ -7,15 +7,11 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { presentMsIfKnown } from "../chunks/clock.ts";
 import { readBarrier, scanPages } from "../chunks/deps.ts";
-import { ACCESS_FORMAT } from "../metadata/format.ts";
 import { IDENTITY_WRITES_MAX, identityRevisionOf } from "../metadata/identities.ts";
 import { bucketRow, keyParts, prefixes } from "../metadata/schema.ts";
-import { hasClassCondition } from "../policy/conditions.ts";
 import type { Keyring } from "../policy/keys.ts";
-import { parseForAnyUser } from "../policy/named-policy.ts";
 import { allowedNamesIn } from "../policy/policy.ts";
 import { policyTextOf } from "../policy/settings.ts";
-import { namesWebsiteAction } from "../policy/statement.ts";
 import type { Random } from "../protocol/cipher.ts";
 import type { S3Node } from "../service/node.ts";
 import { Directory } from "./directory.ts";
@@ -82,16 +78,6 @@ export function* editIdentities<T>(
     const writes = directory.writes();
     if (writes.length > IDENTITY_WRITES_MAX)
       throw new EngineError("USAGE", `one request can make at most ${IDENTITY_WRITES_MAX} changes`);
-    if (directory.keys.changes().some(([, , now]) => now?.limits))
-      yield* table.upgrader.requireFinalized(
-        ACCESS_FORMAT,
-        "a plain key that is disabled or expires",
-        "to shut it out now, give it `--new-secret`, or delete it",
-      );
-    if (directory.newPolicies.some((text) => hasClassCondition(parseForAnyUser(text))))
-      yield* table.upgrader.requireFinalized(ACCESS_FORMAT, "a condition on the storage class");
-    if (directory.newPolicies.some((text) => namesWebsiteAction(parseForAnyUser(text))))
-      yield* table.upgrader.requireFinalized(ACCESS_FORMAT, "an action that changes a website");
     const { revision } = directory;
     const { error } = yield* table.commit({ kind: "identities", by, revision, writes });
     if (error === "") return result;

@@ -6,12 +6,12 @@ import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Rows } from "./rows.ts";
-import { parseStampId, rowKeys, stampId, upgradedRow, versionOf } from "./schema.ts";
+import { parseStampId, prefixes, rowKeys, stampId, upgradedRow, versionOf } from "./schema.ts";
 
 /** The newest format that this build reads. docs/design/s3.md lists what each one adds. */
 export const S3_FORMAT = 9;
-/** The first metadata format that has the facts about access and storage classes that 0.10.0 added. */
-export const ACCESS_FORMAT = 9;
+/** The first metadata format in which a bucket's object ownership alone says whether it honours ACLs. */
+export const OWNERSHIP_FORMAT = 9;
 /** The first metadata format that counts the chunks of each spread, and whose `tidy` can name the forms to keep. */
 export const SPREADS_FORMAT = 9;
 /** The format of the previous release, which every member reads. */
@@ -28,26 +28,23 @@ const formatRow: RecordCodec<number> = {
   decode: (raw) => raw[0] ?? 0,
 };
 
+/** The value of the row `aclsSettled` while buckets from before `OWNERSHIP_FORMAT` have yet to get their ownership. */
+const ACLS_UNSETTLED: Uint8Array = Uint8Array.of(1);
+
 /** Whether any S3 row has ever been written. */
 export const isS3Used = (rows: S3Rows): boolean => rows.has(replicatedKeys.serviceLast("table"));
 
 /** The format of the S3 rows, which never falls. */
 export const s3FormatOf = (rows: S3Rows): number => rows.get(FORMAT_KEY, formatRow) ?? 0;
 
+export const clusterFormatIn = (rows: S3Rows): number =>
+  rows.get(replicatedKeys.serviceFormat("cluster"), formatRow) ?? 0;
+
 const wasRaised = (rows: S3Rows): boolean => s3FormatOf(rows) >= FIRST_RAISED_FORMAT;
 
 /** Returns an S3 metadata format that every member reads, since the floor or the cluster's format stops the others. */
-export function assuredS3Format(rows: S3Rows): number {
-  const clusterFormat = rows.get(replicatedKeys.serviceFormat("cluster"), formatRow) ?? 0;
-  return clusterFormat >= RELEASE_FORMAT ? S3_FORMAT : FLOOR_S3_FORMAT;
-}
-
-/**
- * Whether rows of `format` may be written: in a new cluster, and after `node finalize`. A gateway calls
- * `FormatUpgrader.allows`, which also raises the rows. A command on the leader compares `s3FormatOf`.
- */
-export const isS3FormatAllowed = (rows: S3Rows, format: number): boolean =>
-  Math.max(s3FormatOf(rows), assuredS3Format(rows)) >= format;
+export const assuredS3Format = (rows: S3Rows): number =>
+  clusterFormatIn(rows) >= RELEASE_FORMAT ? S3_FORMAT : FLOOR_S3_FORMAT;
 
 /** Returns the Paxos version that last changed the S3 metadata. */
 export const lastS3Version = (rows: S3Rows): number =>
@@ -59,6 +56,10 @@ const upgradedAt = (rows: S3Rows): number =>
 
 export function raiseFormat(rows: S3Rows, format: number): void {
   if (s3FormatOf(rows) >= format) return;
+  // The new format would imply that the older buckets are settled (api/access/acl-defaults.ts).
+  const beginsOwnership = s3FormatOf(rows) < OWNERSHIP_FORMAT && format >= OWNERSHIP_FORMAT;
+  if (beginsOwnership && !rows.has(rowKeys.aclsSettled()) && rows.first(prefixes.bucket) !== null)
+    rows.put(rowKeys.aclsSettled(), ACLS_UNSETTLED);
   if (wasRaised(rows))
     rows.put(rowKeys.upgraded(), upgradedRow.encode({ version: upgradedAt(rows) }));
   rows.put(FORMAT_KEY, formatRow.encode(format));

@@ -420,7 +420,6 @@ function configure(
   const key = rowKeys.setting(bucket.id, name);
   let { json } = setting;
   if (name === "website") {
-    // A cluster without websites writes no row that 0.9.0 does not know.
     if (json === null && !rows.has(key)) return;
     const stored = moveClaims(rows, bucket, json === null ? null : (JSON.parse(json) as Website));
     json = stored && JSON.stringify(stored);

@@ -80,12 +80,6 @@ export type Condition = {
   readonly texts: readonly string[];
 };
 
-/** Whether a policy has a condition that 0.9.0 cannot read, so that it may be stored only in `ACCESS_FORMAT`. */
-export const hasClassCondition = (
-  policy: readonly { readonly conditions: readonly Condition[] }[],
-): boolean =>
-  policy.some(({ conditions }) => conditions.some(({ key }) => key === "s3:x-amz-storage-class"));
-
 export const malformedPolicy = (detail: string): S3Error => new S3Error("MalformedPolicy", detail);
 export const unsupportedInPolicy = (what: string, name: string): S3Error =>
   malformedPolicy(`The ${what} ${JSON.stringify(name.slice(0, 200))} is not supported.`);

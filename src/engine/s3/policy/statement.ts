@@ -25,13 +25,6 @@ export type Statement = {
 };
 export type Policy = readonly Statement[];
 
-/** Whether a policy names an action that changes a website. 0.9.0 cannot read it, so it needs `ACCESS_FORMAT`. */
-export const namesWebsiteAction = (policy: Policy): boolean =>
-  policy.some(({ source }) => {
-    const { Action, NotAction } = source as Record<string, unknown>;
-    return /s3:[pd][^"]*web/i.test(JSON.stringify([Action, NotAction]));
-  });
-
 /** A token's claims by name. Only `groups` can have several values, and a local user has that too. */
 export type Claims = Readonly<Record<string, readonly string[]>>;
 /** The values of a policy's variables. */

@@ -153,7 +153,6 @@ class AccessPart implements SeedPart {
   private setUp(): void {
     const { data, referee } = this;
     const root = this.asRoot();
-    referee.sim.wait([referee.sim.finalize(referee.sim.cluster.newest())]);
     referee.sim.wait([
       referee.sim.clientsOf(PUBLIC_BUCKET).createBucket(referee.sim.cluster.newest(), true),
     ]);

@@ -210,7 +210,7 @@ export class S3Clients {
   setClass(via: NodeId, isReduced: boolean): SimS3Request {
     const { bucket } = this;
     return this.operate(via, `class ${bucket}`, function* (table) {
-      if (table.deps.read(codingIn) === null) yield* table.upgrader.require(S3_FORMAT);
+      yield* beginCodingAt(table);
       const command = { kind: "set-class", ...bucketRef(table, bucket), isReduced } as const;
       return commitReply(yield* table.commit(command), "200");
     });
@@ -411,3 +411,11 @@ export class S3Clients {
 
 const listText = (items: readonly string[]): string =>
   `200 ${escapeLine(items.join(", ")) || "nothing"}`;
+
+/** Creates the coding row, which a real cluster gets with its format and a simulated one may lack. */
+export function* beginCodingAt(table: S3Node): Task {
+  const { deps } = table;
+  if (deps.read(codingIn) !== null) return;
+  const [readers, { blockBytes }] = [deps.members(), deps.settings];
+  yield* table.commit({ kind: "upgrade", format: S3_FORMAT, readers, blockBytes });
+}

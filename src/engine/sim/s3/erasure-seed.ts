@@ -53,7 +53,6 @@ function act(sim: S3Sim, rng: Prng): void {
   const id = pickRandom(rng, cluster.ids);
   const { blockBytes } = cluster.settings;
   const choice = nextBelow(rng, 8);
-  if (nextChance(rng, 0.2)) sim.finalize(id);
   if (choice === 0) clients.setClass(id, nextChance(rng, 0.5));
   else if (choice === 1) sim.setCoding(id, nextChance(rng, 0.6));
   else if (choice <= 3) for (const each of cluster.ids) sim.convert(each);

@@ -7,7 +7,6 @@ import { type NodeId, nodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
-import { SPREADS_FORMAT, s3FormatOf } from "../../s3/metadata/format.ts";
 import { isReadableFrom } from "../../s3/metadata/layout.ts";
 import { PAGE_BYTES } from "../host/base-files.ts";
 import type { SeedOptions, SeedReport } from "../seeds/seed-options.ts";
@@ -54,10 +53,7 @@ class Life implements SeedPart {
     this.zones = nextChance(rng, 0.3) ? pickRandom(rng, ZONINGS) : null;
     sim.cluster.begin();
     this.assignZones();
-    const isFinalizedFirst = nextChance(rng, 0.5);
-    if (isFinalizedFirst) sim.wait([sim.finalize(this.anyNode())]);
     for (let at = 0; at < KEY_COUNT; at++) this.put(`k${at}`);
-    if (!isFinalizedFirst && nextChance(rng, 0.6)) sim.wait([sim.finalize(this.anyNode())]);
   }
 
   act(): void {
@@ -82,14 +78,11 @@ class Life implements SeedPart {
 
   recover(): string | null {
     const { sim } = this;
-    const { cluster, clients } = sim;
+    const { clients } = sim;
     this.startAbsent();
     const working = this.running();
-    const rows = cluster.rowsAt(cluster.newest());
-    if (rows !== null && s3FormatOf(rows) >= SPREADS_FORMAT) {
-      this.pass(READY_MS);
-      this.awaitRight(() => checkUndone(sim, working));
-    }
+    this.pass(READY_MS);
+    this.awaitRight(() => checkUndone(sim, working));
     this.leaveRoom(this.members, null);
     this.awaitRight(() => checkHealed(sim, working));
     const gets = [...clients.histories.byKey.keys()].map((key) => clients.get(this.anyNode(), key));

@@ -12,13 +12,11 @@ import { S3Admin } from "../../s3/admin/routes.ts";
 import { readUsage, type UsagePage } from "../../s3/api/usage.ts";
 import { emptyGcReport } from "../../s3/chunks/garbage/collector.ts";
 import { newRepairReport } from "../../s3/chunks/repair/repair.ts";
-import { codingIn } from "../../s3/metadata/chunk-table.ts";
-import { S3_FORMAT } from "../../s3/metadata/format.ts";
 import type { Layout } from "../../s3/metadata/layout.ts";
 import type { ChunkId } from "../../s3/metadata/schema.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
-import { S3Clients } from "./clients.ts";
+import { beginCodingAt, S3Clients } from "./clients.ts";
 import { S3Cluster, type S3ClusterOptions } from "./cluster.ts";
 import { bucketsIn } from "./command-parts.ts";
 import { simHostOf } from "./node.ts";
@@ -138,16 +136,8 @@ export class S3Sim {
   /** Says whether the cluster codes its standard class. */
   setCoding(id: NodeId, isStandardCoded: boolean): SimS3Request {
     return this.clients.operate(id, "coding", function* (table) {
-      if (table.deps.read(codingIn) === null) yield* table.upgrader.require(S3_FORMAT);
+      yield* beginCodingAt(table);
       return commitReply(yield* table.commit({ kind: "set-coding", isStandardCoded }), "200");
-    });
-  }
-
-  /** Raises the rows to the newest format, as after `node finalize`. */
-  finalize(id: NodeId): SimS3Request {
-    return this.clients.operate(id, "finalize", function* ({ upgrader }) {
-      yield* upgrader.require(S3_FORMAT);
-      return "200";
     });
   }
 

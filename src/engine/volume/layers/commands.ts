@@ -86,8 +86,7 @@ export function* runLayerCommand(owner: LayerOwner, command: LayerCommand): Task
   if (command.kind === "flatten") return yield* owner.cleanup.flattening.request();
   if (command.kind === "snapshot") yield* takeSnapshot(owner, command.id, command.name);
   else if (command.kind === "forget") yield* forget(owner, command.id);
-  else if (command.kind === "rollback") yield* rollBack(owner, command.id, command.branch);
-  else throw new EngineError("UNAVAILABLE", "the volume's owner runs an older release; upgrade it");
+  else yield* rollBack(owner, command.id, command.branch);
   yield* flushAll(owner);
   owner.cleanup.wake();
   return {};

@@ -285,10 +285,7 @@ export function adminView(parts: DaemonState): AdminView {
       "POST /log/promote": ({ body: { epoch, backupquorum, key } }) =>
         parts.requireServices("log").terms.promote({ epoch, backupquorum, key: parseKeySeed(key) }),
       ...replicaHandlers((call) => operatorOf(parts, askFor(call))),
-      ...volumeHandlers(
-        (call) => parts.requireServices("volume service").volumes.answer(call),
-        (feature) => parts.requireServices().finalizer.require(feature),
-      ),
+      ...volumeHandlers((call) => parts.requireServices("volume service").volumes.answer(call)),
       ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }),
       ...backups.handlers,
       ...requestHandlers(parts.requests),

@@ -5,9 +5,15 @@
 import { EngineError } from "../../../base/errors.ts";
 import { type Future, spawn, type Task } from "../../../host/task.ts";
 import { readBarrier, scanPages } from "../../chunks/deps.ts";
-import { ACCESS_FORMAT, FORMAT_KEY, isS3FormatAllowed } from "../../metadata/format.ts";
+import {
+  clusterFormatIn,
+  FORMAT_KEY,
+  isS3Used,
+  OWNERSHIP_FORMAT,
+  s3FormatOf,
+} from "../../metadata/format.ts";
 import { guardedWrite, identityRevisionOf } from "../../metadata/identities.ts";
-import { NO_VALUE, type S3Row, type S3Rows } from "../../metadata/rows.ts";
+import { NO_VALUE, RAW_CODEC, type S3Row, type S3Rows } from "../../metadata/rows.ts";
 import {
   type Bucket,
   bucketRow,
@@ -31,9 +37,16 @@ export const CLOSED_ACLS_TEXT =
 export const CLOSED_ACLS_FIX =
   "if a bucket's ACLs should publish its objects, run `cairn s3 bucket acls BUCKET on`";
 
+const markIn = (rows: S3Rows): Uint8Array | null => rows.get(rowKeys.aclsSettled(), RAW_CODEC);
+
 /** Whether each bucket's object ownership says if it honours ACLs. */
-const areAclsSettled = (rows: S3Rows): boolean =>
-  rows.has(rowKeys.aclsSettled()) || isS3FormatAllowed(rows, ACCESS_FORMAT);
+function areAclsSettled(rows: S3Rows): boolean {
+  const mark = markIn(rows);
+  if (mark !== null) return mark.length === 0;
+  // Rows that are not in use yet will begin in the cluster's format.
+  const isUnused = !isS3Used(rows) && clusterFormatIn(rows) >= OWNERSHIP_FORMAT;
+  return isUnused || s3FormatOf(rows) >= OWNERSHIP_FORMAT;
+}
 
 /** What the rows tell of their past. `cairn server` has one member, and a key from its settings, which may have been revoked. */
 function earlierAclsOf(rows: S3Rows, wasCluster: boolean): EarlierAcls {
@@ -122,11 +135,11 @@ export class AclDefaults {
     yield* scanPages(deps, prefixes.bucket, function* (page) {
       closed.push(...deps.read((rows) => closedAmong(rows, page, earlier)));
       if (page.length === 0) return;
-      yield* commitUnlessSettled(table, null, (rows) =>
+      yield* commitUnlessSettled(table, false, (rows) =>
         page.map(({ value }) => settledRowOf(rows, bucketRow.decode(value), earlier)),
       );
     });
-    const isOwnWork = yield* commitUnlessSettled(table, NO_VALUE, () => []);
+    const isOwnWork = yield* commitUnlessSettled(table, true, () => []);
     if (isOwnWork && closed.length > 0) this.options.onClosed(closed);
   }
 
@@ -143,18 +156,18 @@ export class AclDefaults {
 
 /**
  * Writes rows only while no node has settled, since a bucket that is created later must not be touched.
- * `mark` is the new value of the row that says so. The command is the compare-and-swap of the
- * identities, which a leader of 0.9.0 knows too. Returns false if another node has settled.
+ * The last write marks the rows as settled. Returns false if another node has settled.
  */
 function* commitUnlessSettled(
   table: S3Node,
-  mark: Uint8Array | null,
+  isLast: boolean,
   valuesIn: (rows: S3Rows) => RowValue[],
 ): Task<boolean> {
   const { deps } = table;
   for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
     const command = deps.read((rows) => {
       if (areAclsSettled(rows)) return null;
+      const mark = isLast ? NO_VALUE : markIn(rows);
       const values = [...valuesIn(rows), { key: rowKeys.aclsSettled(), value: mark }];
       const writes = values.map(({ key, value }) => guardedWrite(rows, key, value));
       return { kind: "identities", by: "", revision: identityRevisionOf(rows), writes } as const;

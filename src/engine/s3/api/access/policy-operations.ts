@@ -4,9 +4,7 @@
 
 import { tryFromUtf8 } from "../../../base/bytes.ts";
 import type { Task } from "../../../host/task.ts";
-import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import { POLICY_BYTES_MAX, rowKeys } from "../../metadata/schema.ts";
-import { hasClassCondition } from "../../policy/conditions.ts";
 import {
   isPublicPolicy,
   parsePolicy,
@@ -26,7 +24,6 @@ import {
   policyOf,
   policyTextOf,
 } from "../../policy/settings.ts";
-import { namesWebsiteAction } from "../../policy/statement.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import { type S3Response, uriEncode } from "../../protocol/request.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
@@ -52,17 +49,6 @@ export function* putPolicy(call: S3Call): Task<S3Response> {
   const text = tryFromUtf8(body);
   if (text === null) throw new S3Error("MalformedPolicy", "The policy is not UTF-8.");
   const policy = parsePolicy(text, call.bucketName);
-  const { upgrader } = call.services.table;
-  if (hasClassCondition(policy) && !(yield* upgrader.allows(ACCESS_FORMAT)))
-    throw new S3Error(
-      "MalformedPolicy",
-      "The condition key s3:x-amz-storage-class needs a finalized upgrade: run cairn node finalize.",
-    );
-  if (namesWebsiteAction(policy) && !(yield* upgrader.allows(ACCESS_FORMAT)))
-    throw new S3Error(
-      "MalformedPolicy",
-      "The actions that change a website need a finalized upgrade: run cairn node finalize.",
-    );
   const isRestored = flagIn(call.headers, UNKNOWN_KEYS_HEADER);
   if (!isRestored) rejectNoOpActions(policy);
   const known = ["*", call.services.keyring.root.accessKey];

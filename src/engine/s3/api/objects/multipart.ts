@@ -102,7 +102,7 @@ export function* createUpload(call: S3Call): Task<S3Response> {
     conditions: (conditions.ifMatch ?? conditions.ifNoneMatch) === null ? null : conditions,
     algorithm: algorithm ?? "",
     isFullObject,
-    isReducedAsked: yield* asksReducedUpload(call),
+    isReducedAsked: asksReducedUpload(call),
     encryption: wrapDataKey(newDataKey(sealer, random), random),
   };
   const { stamp } = yield* call.commit({ kind: "begin", ...call.inBucket, key, ...upload });

@@ -2,9 +2,6 @@
  * The storage class that a write gets. No object becomes reduced unless the operator has allowed that
  * class, and no copy is weaker than its source unless its request says so (docs/reference/s3-api.md).
  */
-
-import type { Task } from "../../../host/task.ts";
-import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import { rowKeys } from "../../metadata/schema.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import type { S3Call } from "../call.ts";
@@ -30,8 +27,6 @@ export function isReducedWrite(call: S3Call, headers: Headers): boolean {
 export const isReducedCopy = (call: S3Call, source: { readonly isReduced: boolean }): boolean =>
   isReducedWrite(call, call.headers) && (source.isReduced || call.headers.has(CLASS_HEADER));
 
-/** Whether a new upload records that its request named the reduced class. Older formats cannot, so those count as unasked. */
-export function* asksReducedUpload(call: S3Call): Task<boolean> {
-  if (!call.headers.has(CLASS_HEADER) || !isReducedWrite(call, call.headers)) return false;
-  return yield* call.services.table.upgrader.allows(ACCESS_FORMAT);
-}
+/** Whether a new upload records that its request named the reduced class. */
+export const asksReducedUpload = (call: S3Call): boolean =>
+  call.headers.has(CLASS_HEADER) && isReducedWrite(call, call.headers);

@@ -15,7 +15,6 @@ import {
   reclaimSession,
   revokeSession,
 } from "../../identity/issuers.ts";
-import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import {
   authorOf,
   issuerKeys,
@@ -148,9 +147,7 @@ async function changeOwnKey(
   if (web === undefined || !isSameSignature(form.get("Proof") ?? "", signOutProofOf(session)))
     throw new S3Error("AccessDenied");
   const key = { ...web, accessKey, expiresMs };
-  // Until the upgrade is finalized, a closed tab's key ends when its browser next shows the form.
-  if (change === revokeSession || (await toPromise(services.table.upgrader.allows(ACCESS_FORMAT))))
-    await toPromise(editIdentities(services, parent, (directory) => change(directory, key)));
+  await toPromise(editIdentities(services, parent, (directory) => change(directory, key)));
   return {};
 }
 

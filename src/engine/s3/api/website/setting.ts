@@ -2,7 +2,6 @@
  * GetBucketWebsite and PutBucketWebsite. A setting is checked here once, so that serving can rely on it.
  */
 import type { Task } from "../../../host/task.ts";
-import { ACCESS_FORMAT } from "../../metadata/format.ts";
 import {
   claimantOf,
   claimedHosts,
@@ -123,13 +122,8 @@ function checkNewHost(call: S3Call, host: string): void {
 }
 
 export function* putWebsite(call: S3Call): Task<S3Response> {
-  const { bucketName, services } = call;
+  const { bucketName } = call;
   const website = websiteIn(yield* call.xml(WEBSITE_ROOT, WEBSITE_BYTES_MAX));
-  if (!(yield* services.table.upgrader.allows(ACCESS_FORMAT)))
-    throw new S3Error(
-      "InvalidRequest",
-      "A website needs a finalized upgrade: run cairn node finalize.",
-    );
   for (const host of claimedHosts(bucketName, website)) {
     const claimant = call.read((rows) => (isHostName(host) ? claimantOf(rows, host) : null));
     if (claimant === bucketName) continue;

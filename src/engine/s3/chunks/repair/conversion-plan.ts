@@ -26,8 +26,6 @@ export type ConversionFacts = {
   readonly rules: LayoutRules;
   /** The room on each member that is not gone. */
   readonly rooms: ReadonlyMap<NodeId, Room>;
-  /** Whether the leader can keep another form than the wanted one, which it cannot before `node finalize`. */
-  readonly mayKeepOthers: boolean;
 };
 
 /** The move of a chunk's copy from a full member to one with room. */
@@ -62,10 +60,10 @@ export function presentPlan({ placement }: ConversionFacts, chunk: Chunk): FormP
  * give. Failing that, a form that takes no more than the present one may use up a member's room.
  */
 export function planConversion(facts: ConversionFacts, chunk: Chunk): FormPlan {
-  const { placement, rules, rooms, mayKeepOthers } = facts;
+  const { placement, rules, rooms } = facts;
   const wanted = wantedForm(rules, chunk);
   const present = presentPlan(facts, chunk);
-  const codes = codesFor(rules, chunk).slice(0, mayKeepOthers ? undefined : 1);
+  const codes = codesFor(rules, chunk);
   const forms = wanted === null || isTooWeak(chunk, present.form) ? [...codes, null] : codes;
   const fits = (form: Form, node: NodeId): boolean =>
     (rooms.get(node)?.bytes ?? 0) > fileBytesIn(chunk, form);

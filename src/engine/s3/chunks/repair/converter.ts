@@ -11,7 +11,6 @@ import { sleep } from "../../../host/host.ts";
 import { forEachTask, type Task } from "../../../host/task.ts";
 import { codingIn, codingTotalsIn } from "../../metadata/chunk-table.ts";
 import { codeName } from "../../metadata/codes.ts";
-import { SPREADS_FORMAT, s3FormatOf } from "../../metadata/format.ts";
 import {
   type Form,
   filesOn,
@@ -145,7 +144,7 @@ export class Converter {
   *review(): Task {
     const { deps, upgrader } = this.parts;
     if (deps.leader() !== deps.self || deps.read(codingIn) === null) return;
-    yield* upgrader.allows(SPREADS_FORMAT);
+    yield* upgrader.require();
     const untilMs = deps.monotonicMs() + REVIEW_TURN_MS;
     const isDue = (rows: S3Rows): boolean => isSpreadWalkDue(rows) || isReviewDue(rows);
     while (deps.leader() === deps.self && deps.monotonicMs() < untilMs && deps.read(isDue)) {
@@ -190,21 +189,19 @@ export class Converter {
 
   /** Asks the members for their room. Returns null if one that is not gone does not answer. */
   private *gatherFacts(): Task<ConversionFacts | null> {
-    const { deps, placement } = this.parts;
+    const { deps, placement, upgrader } = this.parts;
+    yield* upgrader.require(); // `tidy` names the forms to keep, which older rows cannot
     const asked = deps.members().filter((node) => !placement.isGone(node));
     const rooms = new Map<NodeId, Room>();
     yield* forEachTask(asked, asked.length, function* (node) {
       const room = yield* askRoom(deps, node);
       const isLow = placement.isLowOnSpace(node);
-      if (room === "untold") rooms.set(node, { bytes: isLow ? 0 : Infinity, isShort: isLow });
-      else if (room !== null) rooms.set(node, room);
+      if (room !== null) rooms.set(node, room);
       // A probe tells the rest of this node at once what the next periodic one would find.
-      if (room === null || (room !== "untold" && room.isShort && !isLow))
-        yield* placement.probe([node]);
+      if (room === null || (room.isShort && !isLow)) yield* placement.probe([node]);
     });
     if (rooms.size < asked.length) return null;
-    const mayKeepOthers = deps.read(s3FormatOf) >= SPREADS_FORMAT;
-    return { placement, rules: placement.rules(), rooms, mayKeepOthers };
+    return { placement, rules: placement.rules(), rooms };
   }
 
   private *convert(facts: ConversionFacts, chunks: readonly Chunk[], pass: Pass): Task {
@@ -282,14 +279,14 @@ export class Converter {
   }
 
   /** Drops the forms that chunks no longer need, or that cannot be finished. */
-  private *tidy({ rules, mayKeepOthers }: ConversionFacts, all: readonly Finished[]): Task {
+  private *tidy({ rules }: ConversionFacts, all: readonly Finished[]): Task {
     const { deps } = this.parts;
     const byKept = new Map<string, { readonly keeps: number[]; readonly chunks: ChunkId[] }>();
     const isWanted = ({ chunk, form }: Finished): boolean => form === wantedForm(rules, chunk);
     const isDue = (each: Finished): boolean =>
       isWanted(each)
         ? !needsConversion(rules, { ...each.chunk, ...onlyForms(each.chunk, each.kept) })
-        : mayKeepOthers && formsOf(each.chunk).some((form) => !each.kept.includes(form));
+        : formsOf(each.chunk).some((form) => !each.kept.includes(form));
     yield* forEachTask(all.filter(isDue), ASK_WIDTH, function* (each) {
       if (!(yield* areFilesThere(deps, each))) return;
       const keeps = isWanted(each) ? [] : each.kept.map((form) => form?.dataCount ?? 1);
