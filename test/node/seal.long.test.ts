@@ -168,7 +168,7 @@ test("without the key, a copy of a directory neither joins nor decrypts, and a b
     cluster.bench.run("node", "run", "--dir", stolen, ...words);
   const refusal = { status: 2, stderr: expect.stringContaining("error[SEAL_KEY]") };
   expect(await startCopy()).toMatchObject({
-    status: 2,
+    status: 6,
     stderr: expect.stringContaining(`${inFolder("seal-key")} is missing`),
   });
   expect(await startCopy("--seal-key-command", `echo ${KEY}`)).toMatchObject(refusal);

@@ -10,11 +10,12 @@ import {
   mkdirSync,
   openSync,
   readFileSync,
+  renameSync,
   rmSync,
   symlinkSync,
   writeFileSync,
 } from "node:fs";
-import { join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import * as fc from "fast-check";
 import { ROOT } from "../../scripts/docs/pages.ts";
 import { startSettingsOf } from "../../src/cmd/node/start-options.ts";
@@ -26,12 +27,14 @@ import { createSeedFile, readSeedFile } from "../../src/engine/config/identity-f
 import { portableConfig } from "../../src/engine/config/portable.ts";
 import { loadForCommand } from "../../src/engine/config/seal/for-command.ts";
 import { HELD_KEYS_VARIABLE, holdSealKeys } from "../../src/engine/config/seal/keys.ts";
+import { disksOfMount } from "../../src/engine/config/seal/places.ts";
 import { readSealRecord } from "../../src/engine/config/seal/record.ts";
-import { openConfig, openText, sealConfig } from "../../src/engine/config/seal/texts.ts";
+import { openConfig, openText, sealConfig, sealText } from "../../src/engine/config/seal/texts.ts";
 import { sealKeyOfLine, sealWord } from "../../src/engine/config/seal/words.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { sealGapsOf } from "../../src/engine/node/directory/seal.ts";
 import { applySettings } from "../../src/engine/node/join/settings.ts";
+import { mountIn } from "../../src/engine/os/mounts.ts";
 import { filesBelow, secretsFoundIn } from "./secret-search.ts";
 import { UpBench } from "./up-bench.ts";
 
@@ -166,7 +169,12 @@ test("what a sealed node writes later is sealed too, and a pasted secret is at t
     [later.seed],
     later.token,
   ]);
-  expect(sealGapsOf(loaded)).toEqual({ files: [], keyOnSameDisk: node.keyFile });
+  expect(sealGapsOf(loaded)).toEqual({
+    files: [],
+    skipped: [],
+    holding: [],
+    keyOnSameDisk: node.keyFile,
+  });
 
   const pasted = "a-pasted-token-0123456789";
   node.put("tls/read", `${pasted}\n${readFileSync(join(dir, "tls/read"), "utf8")}`);
@@ -211,8 +219,9 @@ test("a missing or wrong key stops the start by its name, and changes nothing", 
     await refused(node.keys(...lines), `${keyFile} is not a seal key`);
   await refused({ "seal-key-file": "5e".repeat(32) }, "/… (which looks like a key");
   rmSync(keyFile);
-  for (const options of [{}, { "seal-key-file": "" }])
-    await refused(options, `${keyFile} is missing`);
+  // A supervisor starts the node again after this error, so the key's disk may be mounted late.
+  await refused({}, `${keyFile} is missing`, "UNAVAILABLE");
+  await refused({ "seal-key-file": "" }, `${keyFile} is missing`);
   expect(textsIn(top)).toEqual(sealed);
 
   for (const bytes of [
@@ -282,6 +291,63 @@ test("a change of key that fails still asks for the previous key, and any mix of
     expect(textsIn(top)).toEqual(isUnsealed ? plain : second);
   });
   await fc.assert(isFinished, { numRuns: 8 });
+});
+
+test("the present key stays while a file needs it that the node cannot seal anew", async () => {
+  await using node = await prepared();
+  const { dir, keyFile, secrets } = node;
+  const outside = `${keyFile}-token`;
+  writeFileSync(outside, sealText(sealKeyOfLine(KEY), secrets.adminToken));
+  await start(dir, { ...node.keys(KEY), "secret-file": outside });
+  const sealed = textsIn(dir);
+  const loaded = await start(dir, node.keys(NEW_KEY, KEY));
+  const asked = { key: sealKeyOfLine(NEW_KEY), source: null };
+  expect(sealGapsOf(loaded, asked)?.holding).toEqual([outside]);
+  await start(dir, { "seal-key-file": "" });
+  expect(textsIn(dir)).toEqual(sealed);
+
+  writeFileSync(outside, sealText(asked.key, secrets.adminToken));
+  await start(dir);
+  node.keys(NEW_KEY);
+  expect((await start(dir)).adminToken).toBe(secrets.adminToken);
+  expect(readSealRecord(dir)?.keyId).toBe(NEW_KEY_ID);
+});
+
+test("a secret that the node does not seal is reported", async () => {
+  await using node = await prepared();
+  const { dir, keyFile, secrets } = node;
+  const [token, linked] = [`${keyFile}-token`, join(dir, "tls-auto/authority.key")];
+  writeFileSync(token, secrets.adminToken);
+  renameSync(linked, `${keyFile}-authority`);
+  symlinkSync(`${keyFile}-authority`, linked);
+  const loaded = await start(dir, { ...node.keys(KEY), "secret-file": token });
+  expect(sealGapsOf(loaded)).toMatchObject({ files: [], skipped: [linked, token] });
+});
+
+test("subvolumes, partitions and logical volumes share their disk, and an encrypted one does not", async () => {
+  await using bench = await UpBench.open();
+  const put = (path: string, text = ""): void => {
+    mkdirSync(dirname(join(bench.folder, path)), { recursive: true });
+    writeFileSync(join(bench.folder, path), text);
+  };
+  const link = (path: string, to: string): void => {
+    mkdirSync(dirname(join(bench.folder, path)), { recursive: true });
+    symlinkSync(join(bench.folder, to), join(bench.folder, path));
+  };
+  for (const part of ["sda/sda1", "sda/sda2", "sdb/sdb1"]) put(`${part}/partition`);
+  put("dm-1/dm/uuid", "CRYPT-LUKS2-1");
+  for (const name of ["dm-0", "dm-1"]) link(`${name}/slaves/sda2`, "sda/sda2");
+  link("class/block/sda2", "sda/sda2");
+  const devices = { "8:1": "sda/sda1", "8:17": "sdb/sdb1", "253:0": "dm-0", "253:1": "dm-1" };
+  for (const [number, to] of Object.entries(devices)) link(`dev/block/${number}`, to);
+  const diskOf = (device: string, rest = "ext4 /dev/root"): string =>
+    disksOfMount(mountIn(`22 1 ${device} / / rw shared:1 - ${rest} rw`), bench.folder)
+      .map((path) => basename(path))
+      .join();
+  expect(Object.keys(devices).map((each) => diskOf(each))).toEqual(["sda", "sdb", "sda", "dm-1"]);
+  expect(diskOf("0:31", "btrfs /absent/sda2")).toBe("sda");
+  expect(diskOf("0:40", "zfs tank/etc")).toBe(diskOf("0:41", "zfs tank/var"));
+  expect(diskOf("0:50", "tmpfs none")).not.toBe(diskOf("0:51", "tmpfs none"));
 });
 
 test("the former blocks of a secret are overwritten, unless they still are a file's", async () => {

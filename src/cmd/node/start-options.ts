@@ -229,6 +229,9 @@ export async function startSettingsOf(typed: Options): Promise<StartSettings> {
     ports: portsOf(isClosed ? { ...options, "console-port": undefined } : options),
     values,
     seal,
+    presetFiles: [options["s3-secret-key-file"], options["s3-identities-file"]].flatMap((path) =>
+      path ? resolve(path) : [],
+    ),
     emptyVariables: judgement.verdicts,
     isListenVariableEmpty: listen === undefined && variablesOf(options)["CAIRN_LISTEN"] === "",
   };
@@ -258,9 +261,10 @@ export async function readS3Presets(
 ): Promise<Presets | undefined> {
   const presets = ofServer ?? (await readKeyAndBuckets(options));
   const file = options["s3-identities-file"];
-  const { CONFIG_LIMIT, readText } = await import("../../engine/os/read-whole.ts");
+  const { CONFIG_LIMIT } = await import("../../engine/os/read-whole.ts");
+  const { readOpened } = await import("../../engine/config/seal/texts.ts");
   const text = file
-    ? await readText(file, CONFIG_LIMIT).catch((cause: Error) => {
+    ? await readOpened(file, CONFIG_LIMIT).catch((cause: Error) => {
         throw new EngineError("BAD_OPTION", `--s3-identities-file: ${cause.message}`, { cause });
       })
     : variablesOf(options)["CAIRN_S3_IDENTITIES"];
@@ -275,11 +279,12 @@ export async function readS3Presets(
 }
 
 async function readKeyAndBuckets(options: Options): Promise<Presets | undefined> {
-  const { KEY_FILE_LIMIT, readText } = await import("../../engine/os/read-whole.ts");
+  const { KEY_FILE_LIMIT } = await import("../../engine/os/read-whole.ts");
+  const { readOpened } = await import("../../engine/config/seal/texts.ts");
   const { credentialsIn } = await import("../../engine/s3/identity/credentials.ts");
   const { parseBuckets } = await import("../../engine/s3/admin/presets.ts");
   const read = async (file?: string, value?: string): Promise<string | undefined> =>
-    (file ? await readText(file, KEY_FILE_LIMIT) : value)?.trim() || undefined;
+    (file ? await readOpened(file, KEY_FILE_LIMIT) : value)?.trim() || undefined;
   const buckets = parseBuckets(options["s3-buckets"] ?? "");
   try {
     const accessKey = await read(options["s3-access-key-file"], options["s3-access-key"]);

@@ -86,7 +86,13 @@ export const nodeUnit = command({
         /^CAIRN_\w+_PORT$/.test(name) ? Number(value.replace(/.*:/, "")) : [],
       ),
     ];
-    const disks = variables["CAIRN_DATA_DIRS"]?.split(",").filter(isAbsolute) ?? configured;
+    const { sealKeyFilesOf } = await import("../../engine/config/key-files.ts");
+    const disks = [
+      ...(variables["CAIRN_DATA_DIRS"]?.split(",") ?? configured),
+      ...(variables["CAIRN_SEAL_KEY_FILE"]
+        ? [variables["CAIRN_SEAL_KEY_FILE"]]
+        : sealKeyFilesOf(dir)),
+    ].filter(isAbsolute);
     const words = selfCommand("node", "run", "--dir", dir);
     const unit = unitText({ words, dir, user, disks, envFile, ports });
     await ctx.answer({ dir, user, unit }, unit);
@@ -123,13 +129,14 @@ type UnitParts = {
   readonly words: readonly string[];
   readonly dir: string;
   readonly user: string;
+  /** The paths that may be on further disks: the data directories, and the seal key's file. */
   readonly disks: readonly string[];
   readonly envFile: string | null;
   /** The ports that the node listens on. */
   readonly ports: readonly number[];
 };
 
-/** Renders the systemd unit. It waits for the data disks to be mounted, but starts the node even if one is missing. */
+/** Renders the systemd unit. It waits for the further disks to be mounted, but starts the node even if one is missing. */
 export function unitText({ words, dir, user, disks, envFile, ports }: UnitParts): string {
   // `WantsMountsFor` would say the same, but only from systemd 256 on.
   const mounts = [...new Set(disks.flatMap((disk) => mountsOf(realPathOf(disk))))].join(" ");

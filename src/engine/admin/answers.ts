@@ -344,7 +344,14 @@ export const machineSchema = {
   proxies: optional(texts),
   /** The webhooks that do not take the lines about requests. */
   failingWebhooks: optional(list({ name: text, reason: text })),
-  sealGaps: optional(orNull({ files: texts, keyOnSameDisk: orNull(text) })),
+  sealGaps: optional(
+    orNull({
+      files: texts,
+      skipped: optional(texts),
+      holding: optional(texts),
+      keyOnSameDisk: orNull(text),
+    }),
+  ),
   /** The client ports that are not on loopback. */
   openPorts: list({ name: text, address: text }),
   hasTls: flag,

@@ -39,7 +39,8 @@ export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[
   });
 }
 
-function sealKeyFilesOf(dir: string): string[] {
+/** Lists the file from which a sealed directory last had its key, if it was a file. */
+export function sealKeyFilesOf(dir: string): string[] {
   try {
     const source = readSealRecord(dir)?.source;
     return source?.kind === "file" ? [source.name] : [];

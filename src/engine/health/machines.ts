@@ -179,17 +179,36 @@ export function checkSeals({ nodes }: Survey): CheckFinding[] {
         fix: "give it --seal-key-file or --seal-key-command, and restart it",
       };
     }
-    const { files = [], keyOnSameDisk = null } = facts?.sealGaps ?? {};
+    const { files = [], skipped = [], holding = [], keyOnSameDisk = null } = facts?.sealGaps ?? {};
     const found = files.map((path) => ({
+      gist,
       problem: `${path} has a secret that is not sealed yet`,
       fix: "restart the node, which seals it",
     }));
+    const isInstalled = (path: string): boolean => path.startsWith("/etc/cairn/");
+    for (const path of skipped)
+      found.push({
+        gist,
+        problem: `${path} has a secret in the clear, since the node seals no link, no mount and no file outside its directory`,
+        fix: isInstalled(path)
+          ? "run `sudo cairn node install` there, which seals it once any upgrade is finalized"
+          : "make it an ordinary file of the node's directory and restart the node, or keep a token's file on another disk",
+      });
+    for (const path of holding)
+      found.push({
+        problem: `it keeps its former seal key, which ${path} still needs`,
+        gist: `node ${node} keeps its former seal key`,
+        fix: isInstalled(path)
+          ? "keep that key, and run `sudo cairn node install` there"
+          : "keep that key, replace the file by the output of `cairn secret show`, and restart the node",
+      });
     if (keyOnSameDisk !== null)
       found.push({
+        gist,
         problem: `its seal key ${keyOnSameDisk} is on the same disk as its directory, and would be stolen with it`,
         fix: "take the key from another disk, a TPM or a command (docs/reference/sealing.md)",
       });
-    return found.map((each) => ({ node, gist, ...each }));
+    return found.map((each) => ({ node, ...each }));
   });
 }
 

@@ -7,12 +7,19 @@ export type Mount = {
   readonly point: string;
   /** The folder of the file system that appears at `point`. It is `/`, except in a bind mount. */
   readonly root: string;
+  /** The file system's device number, as `MAJOR:MINOR`. */
+  readonly device: string;
+  readonly type: string;
+  /** What was mounted, such as `/dev/sda1`. */
+  readonly source: string;
 };
 
 /** Parses one line of /proc/self/mountinfo. */
 export function mountIn(line: string): Mount {
-  const [root = "/", point = "/"] = line.split(" ").slice(3, 5).map(unescaped);
-  return { point, root };
+  const fields = line.split(" ").map(unescaped);
+  const [device = "", root = "/", point = "/"] = fields.slice(2);
+  const [type = "", source = ""] = fields.slice(fields.indexOf("-") + 1);
+  return { point, root, device, type, source };
 }
 
 /** What is mounted now. A mount comes after those that it covers. An automounter's placeholder is no disk. */

@@ -28,6 +28,10 @@ export const sealMutants: readonly Mutant[] = [
     "if («found === null» && wanted !== null) await writeSealRecord",
     "true",
   ]),
+  byTest("leaves-a-file-behind", "the present key stays", [
+    "key === null || «holding.length === 0»",
+    "true",
+  ]),
   byTest("skips-a-needed-file", "a damaged secret", ["needed.includes(path)", "false"]),
   byTest("leaves-temporary-files", "no file has a secret", [
     "...«left».map((path) => ({ path, text: null }))",

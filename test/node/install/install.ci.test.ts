@@ -16,7 +16,9 @@ const OTHER = "CAIRN_SECRET=another-secret-than-theirs";
 const NODE = "--cluster /var/lib/cairn";
 
 /** A command, its exit status and a pattern of its output. A bare command only prepares the next. */
-const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
+type Step = string | readonly [string, number, RegExp];
+
+const STEPS: readonly Step[] = [
   [`refused alpha ${PEERS} --dry-run`, 0, /^would create the user cairn\n(would .*\n?){5}$/],
   ["refused alpha", 2, /holds no node yet: give --peers/],
   [`refused alpha ${PEERS} --name omega`, 2, /omega, which is not among the peers/],
@@ -43,7 +45,7 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   `${OTHER} install_on gamma ${PEERS}`,
   "start alpha",
   [`${OTHER} refused beta ${PEERS}`, 4, /alpha at \S+ has another secret/],
-  [`refused delta --peers delta,alpha`, 2, /is in \/etc\/cairn\/secret on alpha/],
+  [`refused delta --peers delta,alpha`, 2, /show \/etc\/cairn\/secret` prints it on alpha/],
   [
     `CAIRN_SECRET=$(< ${SECRET}) refused delta ${PEERS} --name alpha`,
     6,
@@ -172,11 +174,44 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   [`cmp ${SECRET} zeta/etc/cairn/secret`, 0, /^$/],
 ];
 
-test.skipIf(!canRun)(
-  "machines become a closed cluster, and a refused install changes nothing (needs root, iproute2, curl and jq)",
-  async () => {
+const SEALING_STEPS: readonly Step[] = [
+  // The secrets in /etc/cairn are sealed, and follow a change of the key.
+  "echo a-secret-of-this-cluster-0123456789 > token",
+  "install_on zeta --single --listen 127.0.0.7 --secret-file token",
+  "echo the-first-seal-key-0123456789abcdef > seal-key; chmod 644 seal-key",
+  ["refused zeta --seal-key-command '\"cat /proc/sys/kernel/random/uuid\"'", 2, /another key each/],
+  `CAIRN_S3_SECRET_KEY=an-s3-secret install_on zeta --s3-access-key app --seal-key-command "'cat $PWD/seal-key'"`,
+  'start_zeta() { on zeta "exec $(install_on zeta --json | jq -r .run)" >> zeta.log 2>&1 & eventually on zeta ./cairn status; }',
+  "stop_zeta() { kill $(< zeta/var/lib/cairn/lock.node); wait $! || true; }",
+  "start_zeta",
+  [`grep -rlf token -e an-s3-secret zeta/{etc,var}`, 1, /^$/],
+  [`on zeta ./cairn secret show /etc/cairn/secret | cmp - token`, 0, /^$/],
+  ["on zeta ./cairn secret show /etc/cairn/s3-secret-key", 0, /^an-s3-secret$/],
+  [`refused delta --single --secret-file zeta/etc/cairn/secret`, 2, /the given secret is sealed/],
+  "sed -i '1i the-second-seal-key-0123456789abcdef' seal-key; stop_zeta; start_zeta",
+  "sed -i 2d seal-key; stop_zeta; start_zeta",
+  [`grep -rlf token -e an-s3-secret zeta/{etc,var}`, 1, /^$/],
+  [`install_on zeta --seal-key-command= --seal-key-file seal-key`, 0, /zeta is set up/],
+  "stop_zeta; start_zeta",
+  // The service waits for the disk of its key.
+  ["grep -c '^After=.*key.mount' zeta/etc/systemd/system/cairn.service", 0, /^1$/],
+  ["on zeta ./cairn node unit --dir /var/lib/cairn | grep -c '^After=.*key.mount'", 0, /^1$/],
+  [`install_on zeta --seal-key-file= && cmp token zeta/etc/cairn/secret`, 0, /zeta is set up/],
+  // On this overlay, a file has another device number than its folder.
+  "mkdir lower top overlay; mount -t tmpfs none lower; mount -t tmpfs none top; mkdir top/{upper,work}",
+  "mount -t overlay overlay -o lowerdir=lower,upperdir=top/upper,workdir=top/work,xino=off overlay",
+  "CAIRN_SEAL_KEY_FILE=seal-key ./cairn up --data overlay/c --nodes 1 --no-merge --run true",
+  ["grep -L cairn-sealed: overlay/c/a/{identity,log.key,cluster.secret} | wc -l", 0, /^0$/],
+];
+
+test.skipIf(!canRun).each([
+  ["machines become a closed cluster, and a refused install changes nothing", STEPS],
+  ["a sealed machine has no secret in the clear", SEALING_STEPS],
+])(
+  "%s (needs root, iproute2, curl and jq)",
+  async (_, steps) => {
     await using folder = await emptyFolder();
-    const lines = STEPS.map((step) =>
+    const lines = steps.map((step) =>
       typeof step === "string" ? `{ ${step}; } >&2` : `check ${shellQuote(step[0])}`,
     );
     const machines = readFileSync(join(import.meta.dir, "machines.sh"), "utf8");
@@ -185,7 +220,7 @@ test.skipIf(!canRun)(
       folder: folder.path,
     });
     const records = stdout.split("\x1e").slice(1);
-    const checks = STEPS.filter((step) => typeof step !== "string");
+    const checks = steps.filter((step) => typeof step !== "string");
     const wrong = checks.flatMap(([line, wanted, pattern], at) => {
       const [got, output = ""] = records[at]?.split("\x1f") ?? [];
       const isRight =

@@ -14,7 +14,7 @@ import { serviceOptions } from "./options.ts";
 
 const STDIN = 0;
 /** The tokens that a variable may hold. Each gets a file, so that the settings can be shown. */
-const TOKENS = ["admin-token", "read-token", "log-token", "s3-secret-key", "s3-identities"];
+export const TOKENS = ["admin-token", "read-token", "log-token", "s3-secret-key", "s3-identities"];
 
 export type Given = {
   /** The variables to set. An empty one stands for an empty option. */

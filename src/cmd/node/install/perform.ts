@@ -10,6 +10,7 @@ import { envVariableOf } from "../../../engine/base/option-variable.ts";
 import { shellQuote } from "../../../engine/base/text.ts";
 import { advertisedUrl, urlOf } from "../../../engine/config/security-config.ts";
 import { FIXED_PORTS } from "../../../engine/node/directory/cluster-folder.ts";
+import { erasingFormer } from "../../../engine/node/directory/seal.ts";
 import { isSingle, SECRET_PATH, UNIT_PATH } from "../../../engine/operations/install/choices.ts";
 import type { InstallStep } from "../../../engine/operations/install/steps.ts";
 import { endpointText, isLoopback, isWildcard } from "../../../engine/os/endpoint.ts";
@@ -20,6 +21,7 @@ import { runOptions } from "../run.ts";
 import { isRoot } from "../unit.ts";
 import { type InstallContext, serviceOptions } from "./options.ts";
 import type { InstallPlan } from "./plan.ts";
+import { SECRET_PATHS } from "./secret-files.ts";
 import {
   failureOf,
   hasSystemd,
@@ -47,7 +49,7 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
   };
   const write = (path: string, bytes: string | Uint8Array, mode: number): Promise<void> => {
     mkdirSync(dirname(path), { recursive: true });
-    if (!plan.service.tokens.has(path)) return replaceFile(path, bytes, mode);
+    if (!SECRET_PATHS.includes(path)) return replaceFile(path, bytes, mode);
     const owner = ids();
     const folder = statSync(dirname(path));
     // The operator may have made the folder for root alone. Only the node's group then gets through.
@@ -55,7 +57,7 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
       chownSync(dirname(path), folder.uid, owner.gid);
       chmodSync(dirname(path), folder.mode | GROUP_ENTERS);
     }
-    return replaceFile(path, bytes, mode, { ...owner, mode });
+    return erasingFormer(path, () => replaceFile(path, bytes, mode, { ...owner, mode }));
   };
   switch (step.kind) {
     case "drain": {
@@ -222,6 +224,8 @@ export async function performInstall(ctx: InstallContext, plan: InstallPlan): Pr
   const secretFile = plan.wanted.variables["CAIRN_SECRET_FILE"] ?? null;
   // The output of a script often ends up in a log.
   const isShown = plan.newSecret !== null && process.stdout.isTTY;
+  const kept = (path: string): string =>
+    plan.trial.seal === null ? path : `${path}, which \`sudo cairn secret show\` opens`;
   const text = [
     run === null
       ? `${name} ${isServing ? "serves" : `is installed, and waits: ${waitsFor}`}`
@@ -233,8 +237,8 @@ export async function performInstall(ctx: InstallContext, plan: InstallPlan): Pr
       ? "This node has no console. To open it on port 7107, run this line again with --console."
       : `To use it in a browser, admit the console's port in any firewall, and open:\n  ${console}/`,
     isShown
-      ? `When asked for the secret or the token, paste this. It is also in ${SECRET_PATH}:\n  ${plan.newSecret}`
-      : secretFile !== null && `The secret is in ${secretFile}.`,
+      ? `When asked for the secret or the token, paste this. It is also in ${kept(SECRET_PATH)}:\n  ${plan.newSecret}`
+      : secretFile !== null && `The secret is in ${kept(secretFile)}.`,
   ];
   await ctx.answer(
     { ...result, isServing, waitsFor, command, run, others, login, console, secretFile },

@@ -11,14 +11,16 @@ import { envVariableOf } from "../../../engine/base/option-variable.ts";
 import { catchEngineError, mustBeAboveFloor } from "../../../engine/calls/admin-client.ts";
 import { LOCATE_MS, resolveCluster } from "../../../engine/client/cluster.ts";
 import { loadSettings } from "../../../engine/config/config.ts";
-import { isSealed } from "../../../engine/config/seal/record.ts";
+import { isSealed, readSealRecord } from "../../../engine/config/seal/record.ts";
 import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
+import { hasSealedWord } from "../../../engine/config/seal/words.ts";
 import { DISK_MARKER_FILE } from "../../../engine/node/data-disks/marks.ts";
 import { consoleAddress } from "../../../engine/node/join/listen.ts";
 import { type Peer, parsePeers } from "../../../engine/node/join/settings.ts";
 import {
   changedVariables,
   consoleVariables,
+  ENV_PATH,
   isSingle,
   judgeSecret,
   ownPeer,
@@ -40,9 +42,9 @@ import { unitText } from "../unit.ts";
 import { variablesIn, withVariables } from "../variables-file.ts";
 import { askSecret, type Given, readGiven, SECRET_FORM } from "./given.ts";
 import { type InstallContext, serviceOptions } from "./options.ts";
+import { secretTexts } from "./secret-files.ts";
 import { hasSystemd, isSameFile, isServing, readSmallFile, serviceState } from "./service.ts";
 import {
-  ENV_PATH,
   entriesOf,
   machineName,
   matchPeer,
@@ -146,6 +148,10 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
     secret: string | null,
     source: SecretFacts["source"],
   ): Promise<InstallPlan> => {
+    if (hasSealedWord(secret ?? ""))
+      throw new EngineError("BAD_OPTION", "the given secret is sealed", {
+        hint: `on the machine that it comes from, \`sudo cairn secret show ${SECRET_PATH}\` prints it`,
+      });
     if (source === "given" && !SECRET_FORM.test(secret ?? ""))
       throw new EngineError(
         "BAD_OPTION",
@@ -159,14 +165,14 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
     if (judgeSecret(found, { secret, source, round, isFirst }) === "ask") {
       const running = others.find(({ name }) => round.get(name)?.kind === "refused");
       const where = running
-        ? `it is in ${SECRET_PATH} on ${running.peer.host}, whose node runs`
+        ? `\`sudo cairn secret show ${SECRET_PATH}\` prints it on ${running.peer.host}, whose node runs`
         : `the same line makes it on ${first ? first.peer.host : "the first machine"}, so begin there`;
       if (!ctx.options["dry-run"]) return settle(await askSecret(ctx, where), "given");
       ctx.logLine(`would ask for the cluster's secret: ${where}`);
     }
     if (source === "made" && !process.stdin.isTTY && !ctx.options["dry-run"])
       ctx.logLine("making a new secret; to pipe one in instead, give --secret-file -");
-    const wanted = wantedState(found, service, trial);
+    const wanted = wantedState(found, service, trial, await secretTexts(found, service, trial));
     const steps = await stepsTowards(found, wanted, service, trial);
     const newSecret = found.member === null && source !== "given" ? secret : null;
     const joins =
@@ -180,10 +186,17 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
   return settle(random(SECRET_BYTES).toHex(), "made");
 }
 
-function wantedState(found: Survey, service: ServiceSettings, trial: Trial): WantedState {
+function wantedState(
+  found: Survey,
+  service: ServiceSettings,
+  trial: Trial,
+  secrets: ReadonlyMap<string, string>,
+): WantedState {
   const { dir, user, unit } = found;
   const { variables, envText } = service;
-  const files = new Map([...service.tokens].map(([path, token]) => [path, `${token}\n`]));
+  // A sealed file is written only after the variables that lead to its key.
+  const files = new Map(trial.seal === null ? secrets : []);
+  const changesSeal = found.member !== null && readSealRecord(dir)?.keyId !== trial.seal?.key.id;
   const envFile = unit?.envFile ?? (envText === "" ? null : ENV_PATH);
   if (
     unit?.envFile === null &&
@@ -195,6 +208,7 @@ function wantedState(found: Survey, service: ServiceSettings, trial: Trial): Wan
       `${UNIT_PATH} does not use ${envFile}, which has other settings: move that file away`,
     );
   if (envFile !== null) files.set(envFile, envText);
+  for (const [path, text] of secrets) files.set(path, text);
   if (unit?.isEdited) {
     if (
       envText !== found.envText ||
@@ -204,7 +218,7 @@ function wantedState(found: Survey, service: ServiceSettings, trial: Trial): Wan
         "BAD_OPTION",
         `${UNIT_PATH} was edited by hand, so only its binary can be upgraded: change the settings yourself, or move your edits into a drop-in`,
       );
-    return { words: unit.words, variables: {}, files, unitPath: UNIT_PATH };
+    return { words: unit.words, variables: {}, files, unitPath: UNIT_PATH, changesSeal };
   }
   const words = [
     BINARY_PATH,
@@ -214,11 +228,13 @@ function wantedState(found: Survey, service: ServiceSettings, trial: Trial): Wan
     dir,
     ...service.emptied.map((name) => `--${name}=`),
   ];
-  const [disks, ports] = [trial.node.data.dirs, trial.ports.map(({ port }) => port)];
+  const source = trial.seal?.source;
+  const disks = [...trial.node.data.dirs, ...(source?.kind === "file" ? [source.name] : [])];
+  const ports = trial.ports.map(({ port }) => port);
   if (existsSync(dirname(UNIT_PATH)))
     files.set(UNIT_PATH, unitText({ words, dir, user, disks, envFile, ports }));
   const own = Object.entries(variables).filter(([name]) => name.startsWith("CAIRN_"));
-  return { words, variables: Object.fromEntries(own), files, unitPath: UNIT_PATH };
+  return { words, variables: Object.fromEntries(own), files, unitPath: UNIT_PATH, changesSeal };
 }
 
 async function stepsTowards(
@@ -283,7 +299,7 @@ async function stepsTowards(
 /** Throws BAD_OPTION if the node would not get the key that the caller has. */
 function mustGetSealKey({ dir }: Survey, trial: Trial): void {
   if (isSealed(dir)) return;
-  if (!trial.isSealed && process.env[SEAL_KEY_VARIABLE])
+  if (trial.seal === null && process.env[SEAL_KEY_VARIABLE])
     throw new EngineError(
       "BAD_OPTION",
       `the service would not get ${SEAL_KEY_VARIABLE}: give --seal-key-file or --seal-key-command`,

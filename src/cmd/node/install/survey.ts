@@ -15,10 +15,10 @@ import { type Peer, readStoredConfig } from "../../../engine/node/join/settings.
 import type { Variables } from "../../../engine/operations/install/choices.ts";
 import {
   DEFAULT_DIR,
+  ENV_PATH,
   type FoundNode,
   type ListedPeer,
   SECRET_PATH,
-  SETTINGS_DIR,
   UNIT_PATH,
 } from "../../../engine/operations/install/choices.ts";
 import { isLoopback } from "../../../engine/os/endpoint.ts";
@@ -29,8 +29,6 @@ import { isRoot, mustBeUser } from "../unit.ts";
 import { checkVariableLines, variablesIn } from "../variables-file.ts";
 import type { InstallContext } from "./options.ts";
 import { type InstalledUnit, parseUnit, readSmallFile, tryTool } from "./service.ts";
-
-export const ENV_PATH = `${SETTINGS_DIR}/env`;
 
 export type Survey = FoundNode & {
   readonly unit: InstalledUnit | null;

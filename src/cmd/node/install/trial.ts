@@ -9,6 +9,7 @@ import { EngineError } from "../../../engine/base/errors.ts";
 import { Trust } from "../../../engine/calls/client-trust.ts";
 import { CONFIG_FILE, type NodeSettings } from "../../../engine/config/config.ts";
 import { isSealed } from "../../../engine/config/seal/record.ts";
+import type { SealSetting } from "../../../engine/config/seal/setting.ts";
 import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
 import { pollForTls, pollPeers } from "../../../engine/node/join/exchange.ts";
 import { consoleAddress } from "../../../engine/node/join/listen.ts";
@@ -43,7 +44,8 @@ export type Trial = {
   readonly followsTls: boolean;
   readonly ports: readonly Endpoint[];
   readonly console: Endpoint | undefined;
-  readonly isSealed: boolean;
+  /** The key that will seal the node, or null. */
+  readonly seal: SealSetting | null;
 };
 
 /** A sealed service may get its key from systemd, which is gone while it is stopped. The caller then lends it. */
@@ -87,7 +89,7 @@ export async function trySettings(service: ServiceSettings): Promise<Trial> {
     followsTls,
     ports,
     console,
-    isSealed: settings.seal != null,
+    seal: settings.seal ?? null,
   };
 }
 

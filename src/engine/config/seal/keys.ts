@@ -1,11 +1,21 @@
 /**
- * Finds the key of a sealed file: among those that this process holds, in its variables, or where the
- * directory was sealed from.
+ * Finds the key of a sealed file: among those that this process holds, in its variables, where the
+ * directory was sealed from, or where the installed service gets it.
  */
 import { dirname, resolve } from "node:path";
+import { parseEnv } from "node:util";
 import { EngineError } from "../../base/errors.ts";
+import { DEFAULT_DIR, ENV_PATH, SETTINGS_DIR } from "../../operations/install/choices.ts";
+import { readOrEmpty } from "../../os/mounts.ts";
+import { asOwnerOf } from "../../store/os/owner.ts";
 import { isSealed, readSealRecord, SEAL_FILE } from "./record.ts";
-import { readSealKeys, SEAL_KEY_VARIABLE, type SealKeySource, sealSourceText } from "./sources.ts";
+import {
+  readSealKeys,
+  SEAL_KEY_VARIABLE,
+  type SealKeySource,
+  type SealKeys,
+  sealSourceText,
+} from "./sources.ts";
 import { type SealKey, sealKeyOfBytes } from "./words.ts";
 
 /** A node keeps its keys in its environment, so that its child processes need neither the file nor the command. */
@@ -25,13 +35,25 @@ function recordedSourceOf(path: string): SealKeySource | null {
   return isSealed(dir) ? (readSealRecord(dir)?.source ?? null) : recordedSourceOf(dir);
 }
 
-function* sourcesFor(path: string): Generator<SealKeySource> {
-  const { CAIRN_SEAL_KEY_FILE: file, CAIRN_SEAL_KEY_COMMAND: command } = process.env;
-  if (process.env[SEAL_KEY_VARIABLE]) yield { kind: "variable", name: SEAL_KEY_VARIABLE };
+function* sourcesIn(env: NodeJS.ProcessEnv, path: string): Generator<SealKeySource> {
+  const { CAIRN_SEAL_KEY_FILE: file, CAIRN_SEAL_KEY_COMMAND: command } = env;
+  if (env[SEAL_KEY_VARIABLE]) yield { kind: "variable", name: SEAL_KEY_VARIABLE };
   if (file) yield { kind: "file", name: resolve(file) };
-  const recorded = recordedSourceOf(resolve(path));
+  const recorded = recordedSourceOf(path);
   if (recorded !== null) yield recorded;
   if (command) yield { kind: "command", name: command };
+}
+
+function* candidatesFor(path: string): Generator<{ source: SealKeySource; read(): SealKeys }> {
+  for (const source of sourcesIn(process.env, path))
+    yield { source, read: () => readSealKeys(source, process.env) };
+  // Only root can read or write the service's variables. Their command runs as the node's user.
+  const service = parseEnv(readOrEmpty(ENV_PATH));
+  const dir = service["CAIRN_DIR"] || DEFAULT_DIR;
+  if (![SETTINGS_DIR, dir].some((folder) => path.startsWith(`${folder}/`))) return;
+  const env = { ...process.env, ...service };
+  for (const source of sourcesIn(service, resolve(dir, SEAL_FILE)))
+    yield { source, read: () => asOwnerOf(dir, () => readSealKeys(source, env)) };
 }
 
 export const otherKeyText = (source: SealKeySource, keys: readonly SealKey[]): string =>
@@ -44,9 +66,9 @@ export function findSealKey(id: string, path: string): SealKey {
     if (key.id === id) return key;
   }
   const problems = new Set<string>();
-  for (const source of sourcesFor(path))
+  for (const { source, read } of candidatesFor(resolve(path)))
     try {
-      const keys = readSealKeys(source, process.env);
+      const keys = read();
       const found = keys.find((key) => key.id === id);
       if (found !== undefined) return found;
       problems.add(otherKeyText(source, keys));

@@ -2,11 +2,11 @@
  * What a start is asked to do about sealing, from its options, its variables and the directory's record
  * (docs/reference/sealing.md).
  */
-import { existsSync, realpathSync } from "node:fs";
 import { resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { asOwnerOf } from "../../store/os/owner.ts";
 import { holdSealKeys, otherKeyText, sealKeyOfDir } from "./keys.ts";
+import { liesWithin } from "./places.ts";
 import { readSealRecord, type SealRecord } from "./record.ts";
 import { readSealKeys, SEAL_KEY_VARIABLE, type SealKeySource, type SealKeys } from "./sources.ts";
 import type { SealKey } from "./words.ts";
@@ -34,13 +34,9 @@ function givenSourceOf({ file, command, variable, env }: SealOptions): SealKeySo
   return (file ?? command) === undefined && env[name] ? { kind: "variable", name } : null;
 }
 
-/** Whether a file lies in a directory, once all links are followed. */
-export const liesWithin = (dir: string, path: string): boolean =>
-  existsSync(dir) && existsSync(path) && realpathSync(path).startsWith(`${realpathSync(dir)}/`);
-
 /**
  * Reads the seal key, and holds it for the rest of the process. Returns null if the directory is not to be
- * sealed. Throws BAD_OPTION, SEAL_KEY, or UNAVAILABLE if the key's command fails.
+ * sealed. Throws BAD_OPTION, SEAL_KEY, or UNAVAILABLE if the key's file is absent or its command fails.
  */
 export function readSealSetting(dir: string, options: SealOptions): SealSetting | null {
   const record = readSealRecord(dir);

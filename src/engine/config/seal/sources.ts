@@ -2,6 +2,7 @@
  * Reads seal keys from where the operator keeps them: a file, the output of a command, or a variable
  * (docs/reference/sealing.md). No error quotes a key, or a command, which may contain one.
  */
+import { existsSync } from "node:fs";
 import { EngineError } from "../../base/errors.ts";
 import { decodeText } from "../../base/text.ts";
 import { pathErrorOf } from "../../os/path-errors.ts";
@@ -65,7 +66,16 @@ function textOf({ kind, name }: SealKeySource, env: NodeJS.ProcessEnv): string {
     const why = pathErrorOf(cause)?.problem ?? (cause as Error).message;
     return missing(`cannot be read: ${why}`, cause);
   }
-  return text ?? missing("is missing, out of this user's reach, or not a regular file");
+  if (text !== null) return text;
+  if (existsSync(name) || shown !== name) return missing("is not a regular file");
+  // Its disk may be mounted late, so a supervisor must start the node again.
+  throw new EngineError(
+    "UNAVAILABLE",
+    `the seal key's file ${name} is missing, or out of this user's reach`,
+    {
+      hint: "mount its disk, put the file back, or name the right one with --seal-key-file (CAIRN_SEAL_KEY_FILE); if the key is lost, replace the node or restore a backup",
+    },
+  );
 }
 
 /** Parses a source's text. Throws SEAL_KEY. */
@@ -84,6 +94,6 @@ export function sealKeysIn(source: SealKeySource, text: string): SealKeys {
   );
 }
 
-/** Throws SEAL_KEY, or UNAVAILABLE if a command fails. */
+/** Throws SEAL_KEY, or UNAVAILABLE if a file is absent or a command fails. */
 export const readSealKeys = (source: SealKeySource, env: NodeJS.ProcessEnv): SealKeys =>
   sealKeysIn(source, textOf(source, env));

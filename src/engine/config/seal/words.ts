@@ -36,6 +36,10 @@ export const hasSealedWord = (text: string): boolean => text.search(SEALED_WORD)
 export const keyIdOfWord = (word: string): string | null =>
   /^cairn-sealed:1:([0-9a-f]{8}):[\w-]+$/.exec(word)?.[1] ?? null;
 
+/** The IDs of the keys that a text needs. */
+export const keyIdsIn = (text: string): string[] =>
+  text.match(SEALED_WORD)?.flatMap((word) => keyIdOfWord(word) ?? []) ?? [];
+
 /** The nonce follows from the key and the secret, so sealing a file again shows whether it is up to date. */
 export function sealWord({ id, bytes }: SealKey, secret: string): string {
   const nonce = derive(derive(bytes, "nonce"), secret).subarray(0, NONCE_BYTES);

@@ -61,6 +61,8 @@ export type StartSettings = {
   readonly isListenVariableEmpty?: boolean;
   /** The key that seals the node's secrets. Null keeps them in the clear, and undefined as they are. */
   readonly seal?: SealSetting | null;
+  /** The files of the declared S3 secrets. */
+  readonly presetFiles?: readonly string[];
 };
 
 const PORT_MAX = 65_535;
@@ -210,7 +212,7 @@ export async function applySettings(
 ): Promise<NodeConfig> {
   const { node, text, removed } = await previewSettings(settings);
   const { values } = settings;
-  await applySeal(node, settings.seal, events);
+  await applySeal({ ...node, presetFiles: settings.presetFiles }, settings.seal, events);
   await using _lock =
     text === null ? null : await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
   if (text !== null)

@@ -7,6 +7,7 @@ import { checkSameCluster, type PollRound } from "../../paxos/cluster/founding.t
 
 export const SETTINGS_DIR = "/etc/cairn";
 export const SECRET_PATH = `${SETTINGS_DIR}/secret`;
+export const ENV_PATH = `${SETTINGS_DIR}/env`;
 export const UNIT_PATH = "/etc/systemd/system/cairn.service";
 export const DEFAULT_DIR = "/var/lib/cairn";
 

@@ -37,6 +37,8 @@ export type WantedState = Launch & {
   /** The files by path, in the order in which they are written. */
   readonly files: ReadonlyMap<string, string>;
   readonly unitPath: string;
+  /** Whether the node is to get another seal key, or none. Only a start does that. */
+  readonly changesSeal?: boolean;
 };
 
 export function installSteps(machine: MachineState, wanted: WantedState): InstallStep[] {
@@ -47,6 +49,7 @@ export function installSteps(machine: MachineState, wanted: WantedState): Instal
   const running = service?.process;
   const isCurrent =
     machine.hasBinary &&
+    wanted.changesSeal !== true &&
     running?.hasBinary === true &&
     running.words.join("\0") === wanted.words.join("\0") &&
     Object.entries(wanted.variables).every(([name, value]) => running.variables[name] === value);

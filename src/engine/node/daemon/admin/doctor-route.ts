@@ -17,6 +17,7 @@ import { endpointText, isLoopback } from "../../../os/endpoint.ts";
 import { memoryLimit } from "../../../os/memory-limit.ts";
 import { spaceOf } from "../../../store/os/file-system.ts";
 import { sealGapsOf } from "../../directory/seal.ts";
+import type { StartSettings } from "../../join/settings.ts";
 import type { S3Host } from "../../s3/host.ts";
 import { isNearlyFull } from "../../store/disk.ts";
 import { type ProbedPeer, probePeer } from "../peer-probe.ts";
@@ -36,6 +37,7 @@ export function doctorRoute(
   logKind: () => SentJson<typeof machineSchema>["logKind"] = () => undefined,
   longWaits: () => Promise<LongWaits> = async () => ({ waiting: [], backlog: [] }),
   failingWebhooks: () => SentJson<typeof machineSchema>["failingWebhooks"] = () => [],
+  start: Pick<StartSettings, "seal" | "presetFiles"> = {},
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<ProbedPeer[]> | null = null;
@@ -70,7 +72,7 @@ export function doctorRoute(
       exposedFiles: exposedFiles(node.dir, node),
       proxies: node.proxies,
       failingWebhooks: failingWebhooks(),
-      sealGaps: sealGapsOf(node),
+      sealGaps: sealGapsOf({ ...node, presetFiles: start.presetFiles }, start.seal),
       openPorts: [...CLIENT_PORTS, "console" as const].flatMap((name) => {
         const at = name === "console" ? s3.consoleAt : node.listen[name];
         return at === null || isLoopback(at.host) ? [] : { name, address: endpointText(at) };

@@ -238,6 +238,7 @@ export function adminView(parts: DaemonState): AdminView {
         () => (parts.isClosing ? undefined : parts.services?.logKinds.status()),
         () => longWaits(parts),
         () => parts.requests.failingWebhooks(),
+        parts.options.starting?.settings,
       ),
       "GET /waiting": () => listWaiting(parts),
       "GET /overview": ({ request }) => overview(request),
