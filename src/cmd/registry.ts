@@ -28,6 +28,7 @@ import { witnessRun } from "./log/witness.ts";
 import { mergeCommands } from "./merge/merge.ts";
 import { mergeExplain, mergeStatus } from "./merge/status.ts";
 import { configShow } from "./node/config.ts";
+import { configGet, configReset, configSet } from "./node/config-cluster.ts";
 import { nodeCommands } from "./node/node.ts";
 import { serverCommand } from "./node/server.ts";
 import { upCommand } from "./node/up.ts";
@@ -80,6 +81,9 @@ export const registry: readonly CommandSpec[] = [
   ...volumeCommands,
   ...csiCommands,
   witnessRun,
+  configGet,
+  configSet,
+  configReset,
   configShow,
   secretRotate,
   secretShow,

@@ -43,6 +43,8 @@ export type Notes = {
   readonly policies: Set<string>;
   /** The credentials that have ended for good, such as a replaced secret. */
   readonly ended: Set<string>;
+  /** The cluster's settings that a step has set. */
+  readonly settings: Map<string, number>;
 };
 
 export const emptyNotes = (): Notes => ({
@@ -55,6 +57,7 @@ export const emptyNotes = (): Notes => ({
   groups: new Set(),
   policies: new Set(),
   ended: new Set(),
+  settings: new Map(),
 });
 
 export const newBucket = (isPublicRead = false): Bucket => ({

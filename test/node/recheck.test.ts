@@ -55,7 +55,11 @@ const NEVER = new AbortController().signal;
 function scheduleOf(disk: Disk, timeMs = 0): ScrubSchedule {
   let monotonicMs = 0;
   const clock = { timeMs: () => timeMs, monotonicMs: () => (monotonicMs += 10_000) };
-  return new ScrubSchedule({ ...clock, notes: cursorStoreOn(disk, toNobody) }, "store", PERIOD_MS);
+  return new ScrubSchedule(
+    { ...clock, notes: cursorStoreOn(disk, toNobody) },
+    "store",
+    () => PERIOD_MS,
+  );
 }
 
 test("every row is rechecked once after a failed write, and none otherwise", async () => {

@@ -32,7 +32,7 @@ function bench() {
   function start(self: NodeId) {
     // Ten seconds pass with each look at the uptime, so that every position is saved.
     const clock = { timeMs: () => state.timeMs, monotonicMs: () => (state.monotonicMs += 10_000) };
-    const schedule = new ScrubSchedule({ ...clock, notes: notes[self]! }, "volumes", WEEK_MS);
+    const schedule = new ScrubSchedule({ ...clock, notes: notes[self]! }, "volumes", () => WEEK_MS);
     const node = () => cluster.nodeOf(self)!;
     const blank = () => ({
       lists: 0,

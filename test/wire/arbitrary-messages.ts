@@ -196,6 +196,7 @@ const requestRows: Rows<WireRequest> = {
       26,
     ),
   },
+  "cluster.settings": { version: fc.nat(), secretId: name, json: fc.uint8Array() },
   "cluster.reserve": { id: name, run: name },
   "cluster.authority": { next: fc.option(fc.record({ secretId: name, salt: name })) },
   "log.resume": { shown: fc.option(fc.record(sizeAndRoot)) },

@@ -49,7 +49,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     rehearse: "Try a repair in a simulation of the cluster first",
     scrub: "Read every stored copy, and repair what is damaged",
     backup: "Back up and restore the whole cluster",
-    config: "Read a node's settings",
+    config: "Read and change settings",
     secret: "Replace the cluster secret, or open a sealed file",
     tls: "Show or replace the cluster's own certificate authority",
     merge: "The log's merge, step by step",

@@ -73,7 +73,7 @@ async function mustFit(cluster: ClientCluster, row: Row, timeoutMs: number): Pro
       `${row.where}: ${cause.message}; nothing was written`,
       {
         cause,
-        hint: "leave that line out, or raise `requestBytesMax` under [store] on every node",
+        hint: "leave that line out, or raise the limit with `cairn config set store.requestBytesMax=SIZE`",
       },
     );
   }

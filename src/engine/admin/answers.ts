@@ -341,7 +341,8 @@ export const machineSchema = {
     dropsLargePackets: flag,
   }),
   exposedFiles: list({ path: text, mode: text }),
-  proxies: optional(texts),
+  /** The settings that the node does not run yet, those that the nodes disagree on, and why its files are refused. */
+  settings: optional({ stale: texts, differing: texts, conflict: orNull(text) }),
   /** The webhooks that do not take the lines about requests. */
   failingWebhooks: optional(list({ name: text, reason: text })),
   sealGaps: optional(
@@ -563,3 +564,17 @@ export const accessKey = {
   wasRoot: optional(flag),
   isUnreadable: optional(flag),
 };
+
+/** One of the cluster's settings, as a node knows it. Values are JSON, and a secret is `"…"`. */
+export const settingReportSchema = {
+  key: text,
+  value: text,
+  /** With `node`, each node has its own value. A `trial` ignores the setting. */
+  source: oneOf("default", "command", "files", "node", "trial"),
+  /** The members whose files name the value. */
+  members: texts,
+  /** What the node runs, and what its files name, if that is another value. */
+  runs: orNull(text),
+  names: orNull(text),
+};
+export type SettingReport = ReceivedJson<typeof settingReportSchema>;

@@ -40,6 +40,7 @@ import {
   reservationSchema,
   s3Status,
   scrubResult,
+  settingReportSchema,
   snapshotSchema,
   transactionSchema,
   trimSchema,
@@ -133,6 +134,21 @@ export const ROUTES = {
     answer: { revision: uint, more: flag },
   },
   "POST /tokens/revoke": { body: { name: text }, answer: {} },
+
+  "GET /config": {
+    answer: {
+      id: text,
+      isShared: flag,
+      failure: orNull(text),
+      settings: list(settingReportSchema),
+    },
+  },
+  // Each value is JSON. Null takes the last command for that key back.
+  "POST /config": {
+    body: { values: byName(orNull(text)) },
+    bodyLimit: bodyUpTo(256 * KIB),
+    answer: {},
+  },
 
   "GET /authority": {
     who: "anyone",

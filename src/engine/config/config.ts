@@ -5,7 +5,7 @@
  * loaded config is immutable.
  */
 
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { equalBytes, toHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { LogId, NodeId } from "../base/ids.ts";
@@ -13,6 +13,7 @@ import { sha256 } from "../base/sha256.ts";
 import type { DataConfig } from "../host/disks.ts";
 import type { EtcdLimits } from "../kv/settings.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
+import type { Ledger } from "../operations/settings/ledger.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import type { PaxosMember as Voter } from "../paxos/cluster/cluster-map.ts";
@@ -23,18 +24,18 @@ import { readDataConfig } from "./data-config.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { defaultChunkLanes, defaultLanes } from "./lanes-config.ts";
 import { type ListenConfig, readListen } from "./listen-config.ts";
-import { readKnobs, readPublishConfig } from "./merge-config.ts";
 import type { ProcessLayout } from "./process-layout.ts";
 import type { PublishConfig } from "./publish-config.ts";
-import { type RequestsConfig, readRequestsConfig } from "./requests-config.ts";
+import type { RequestsConfig } from "./requests-config.ts";
 import { readRunning } from "./running.ts";
-import { readS3Config, readWebhooks, type S3Config } from "./s3-config.ts";
+import type { S3Config } from "./s3-config.ts";
 import { sealKeyOfDir } from "./seal/keys.ts";
 import { openConfig, sealConfig } from "./seal/texts.ts";
 import { readTls, type TlsFiles } from "./security-config.ts";
 import { MEMBERS_MAX } from "./settings/cluster-settings.ts";
+import { readSettingsCopy } from "./settings/copy.ts";
 import { endpointSchema, hexSchema, nodeNameSchema, publicKeySchema } from "./settings/schemas.ts";
-import { settingOf } from "./settings/table.ts";
+import { effectiveValues, heeded, type OwnSettings, readSharedParts } from "./settings/shared.ts";
 import { readGivenValues, SettingValues } from "./settings/values.ts";
 import {
   choiceSchema,
@@ -103,6 +104,8 @@ export type NodeConfig = ListenConfig & {
   readonly lanes: number;
   /** The most worker threads for S3's chunks. */
   readonly chunkLanes: number;
+  /** The addresses and ranges whose `X-Forwarded-For` is believed. */
+  readonly proxies: readonly string[];
   readonly s3: S3Config;
   readonly volumes: Pick<
     VolumeLimits,
@@ -123,6 +126,9 @@ export type NodeConfig = ListenConfig & {
   readonly etcdLimits: EtcdLimits;
   readonly scrubPeriodsMs: Readonly<Record<"store" | "log" | "volumes", number>>;
 
+  /** What the node's own files say, and its copy of the cluster's settings, which is laid over them. */
+  readonly own: OwnSettings;
+  readonly ledger: Ledger | null;
   /** Every effective setting, with its origin. */
   readonly settings: readonly Setting[];
 };
@@ -163,17 +169,10 @@ export const loadSettings = async (dir: string): Promise<NodeSettings> =>
 
 function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const given = readGivenValues(file);
-  const isTrial = given.get("cluster.trial")?.value === true;
-  const heeded = [...given].filter(([key]) => !(isTrial && settingOf(key)?.isOutward));
-  const values = new SettingValues(file, new Map(heeded));
+  const values = new SettingValues(file, heeded(given));
   const { id: clusterId, epoch, logKey: logPublicKey } = values.section("cluster");
-  const origin = values.getOr(
-    "cluster.origin",
-    defaultOrigin(clusterId),
-    "default: from cluster.id",
-  );
+  const origin = values.get("cluster.origin") ?? defaultOrigin(clusterId);
   const name = values.get("node.name");
-  const lanes = values.getOr("node.lanes", defaultLanes());
   const tls = readTls(values, dir);
   const listening = readListen(values, tls, dir);
   const memberSections = file.root.tables("member");
@@ -192,11 +191,15 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const [primary] = withRole("primary");
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
   file.root.end();
-  const knobs = readKnobs(values, withRole("secondary"), withRole("storage"));
-  const witnessFile = values.get("merge.witnessPolicy");
-  const { historyBytes, scrubPeriodMs: storeScrubMs, ...etcdLimits } = values.section("store");
-  const { scrubPeriodMs: volumesScrubMs, ...volumes } = values.section("volumes");
-  const s3 = readS3Config(values);
+  const counted = { secondary: withRole("secondary"), storage: withRole("storage") };
+  const own = { dir, name, identity: publicKeyText(self.key), given, counted };
+  // The file must hold by itself, since the node runs by it if its copy is lost.
+  readSharedParts(own, values);
+  const ledger = readSettingsCopy(dir);
+  const effective = new SettingValues(null, heeded(effectiveValues(own, ledger)));
+  effective.getOr("cluster.origin", origin, "default: from cluster.id");
+  const lanes = effective.getOr("node.lanes", defaultLanes());
+  const { knobs, ...shared } = readSharedParts(own, effective);
 
   const keysOf = (pick: (member: MemberConfig) => Uint8Array): Record<string, Uint8Array> =>
     Object.fromEntries(members.map((each) => [each.name, pick(each)]));
@@ -219,38 +222,27 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   return {
     dir,
     clusterId,
-    isTrial,
+    isTrial: values.get("cluster.trial") === true,
     self,
     members,
     ...listening,
     tls,
     merge,
     mergeProcesses: values.get("merge.processes"),
-    witnessPolicy: witnessFile === null ? null : resolve(dir, witnessFile),
-    wantsRekor: values.get("log.rekor"),
     zone: values.get("node.zone"),
     lanes,
     chunkLanes: given.has("node.lanes")
       ? lanes
       : defaultChunkLanes(
-          s3.transitBytes,
+          shared.s3.transitBytes,
           members.some((other) => other.name !== self.name && other.peer.host === self.peer.host),
         ),
-    s3,
-    volumes,
     data: readDataConfig(values, dir),
-    publish: readPublishConfig(values, dir),
-    webhooks: readWebhooks(values),
-    requests: readRequestsConfig(values),
     syncMode: values.get("sync.mode"),
-    historyBytes,
-    etcdLimits,
-    scrubPeriodsMs: {
-      store: storeScrubMs,
-      log: values.get("merge.scrubPeriodMs"),
-      volumes: volumesScrubMs,
-    },
-    settings: values.list(),
+    ...shared,
+    own,
+    ledger,
+    settings: effective.list(),
   };
 }
 

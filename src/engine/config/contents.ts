@@ -12,6 +12,7 @@ import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "./con
 import { FIRST_WAIT_FILE } from "./first-wait.ts";
 import { NOT_STARTED_FILE } from "./not-started.ts";
 import { SEAL_FILE } from "./seal/record.ts";
+import { SETTINGS_COPY_FILE } from "./settings/copy.ts";
 import { POLICY_FILE } from "./witness-config.ts";
 
 /** An empty marker file, which records that the directory has run as a single-node cluster. */
@@ -53,7 +54,7 @@ export function nodeDirContents({
       .filter((path) => dirname(path) !== AUTO_TLS_FOLDER);
   const certificates = inside(tls?.cert, tls?.ca, tls?.clientCert, tls?.clientCa);
   return {
-    secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
+    secrets: [...KEY_FILES, SETTINGS_COPY_FILE, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
     plain: [
       SEAL_FILE,
       SINGLE_NODE_MARKER,

@@ -21,8 +21,6 @@ export type ListenConfig = NodeTokens & {
   readonly nbdAllowPlain: boolean;
   /** The further users of this machine who need no credentials, by name or ID. */
   readonly localUsers: readonly string[];
-  /** The addresses and ranges whose `X-Forwarded-For` is believed. */
-  readonly proxies: readonly string[];
   /** The URL advertised to etcd clients, if it differs from the listen address. */
   readonly etcdUrl: string | null;
 };
@@ -62,7 +60,6 @@ export function readListen(values: SettingValues, tls: TlsFiles | null, dir: str
     listen,
     nbdAllowPlain,
     localUsers: given.localUsers ?? [],
-    proxies: given.proxies ?? [],
     etcdUrl,
     websitePlain: given.websitePlain,
     publicCerts: readPublicCerts(values, tls, dir),

@@ -10,6 +10,7 @@ import { LOG_SECONDARIES, quorumFix, quorumGist, quorumText } from "./quorums.ts
 import { checkClientPorts, checkReachability } from "./reachability.ts";
 import { rekorFindings } from "./rekor.ts";
 import { isOldRelease } from "./reports.ts";
+import { checkSettings } from "./settings.ts";
 
 type Survey = machines.Survey;
 type Found = machines.CheckFinding;
@@ -32,6 +33,7 @@ export function runDoctorChecks(survey: Survey): Readonly<Record<string, readonl
     health: [...shared("health"), ...refusedStarts(survey)],
     clocks: machines.checkClocks(survey),
     versions: machines.checkNodeVersions(survey),
+    settings: checkSettings(survey),
     disk: [...shared("disk"), ...machines.checkSharedDisks(survey)],
     descriptors: machines.checkDescriptors(survey),
     "key-files": [...machines.checkKeyFiles(survey), ...machines.checkSeals(survey)],

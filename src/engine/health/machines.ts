@@ -212,26 +212,15 @@ export function checkSeals({ nodes }: Survey): CheckFinding[] {
   });
 }
 
-/** Reports webhooks that take no lines, and a node that names no proxy although others do. */
-export function checkRequests({ nodes }: Survey): CheckFinding[] {
-  const proxies = nodes.find(({ facts }) => facts?.proxies?.length)?.facts?.proxies;
-  return nodes.flatMap(({ id: node, facts }) => {
-    const found: CheckFinding[] = (facts?.failingWebhooks ?? []).map(({ name, reason }) => ({
+export const checkRequests = ({ nodes }: Survey): CheckFinding[] =>
+  nodes.flatMap(({ id: node, facts }) =>
+    (facts?.failingWebhooks ?? []).map(({ name, reason }) => ({
       node,
       problem: `its webhook ${name} does not take the lines about requests: ${reason}`,
       gist: `node ${node} cannot send its requests to a webhook`,
       fix: "repair the receiver; lines wait in memory until their queue is full, and are then lost",
-    }));
-    if (proxies !== undefined && facts?.proxies?.length === 0)
-      found.push({
-        node,
-        problem: "it names no proxy as other nodes do, so its policies take a proxy for the client",
-        gist: `node ${node} names no proxy`,
-        fix: `give it --proxies ${proxies.join()}, and restart it`,
-      });
-    return found;
-  });
-}
+    })),
+  );
 
 /** Reports access keys and public buckets that earlier settings created, and that no node's settings name now. */
 export function leftoverAccess({ nodes }: Survey): CheckFinding[] {

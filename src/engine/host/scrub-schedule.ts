@@ -24,10 +24,10 @@ export type ScheduleDeps = CursorDeps & { timeMs(): number };
 export class ScrubSchedule {
   private readonly deps: ScheduleDeps;
   private readonly saved: SavedCursor<ReturnType<typeof scheduleRow.decode>>;
-  private readonly periodMs: number;
+  private readonly periodMs: () => number;
 
   /** A scrub begins `periodMs` after the last one began. */
-  constructor(deps: ScheduleDeps, name: string, periodMs: number) {
+  constructor(deps: ScheduleDeps, name: string, periodMs: () => number) {
     const blank = { beganMs: null, endedMs: null, position: null };
     this.deps = deps;
     this.saved = new SavedCursor(deps, `scrub/${name}`, scheduleRow, blank);
@@ -57,7 +57,7 @@ export class ScrubSchedule {
   get isDue(): boolean {
     const { beganMs, endedMs, position } = this.saved.value;
     if (position !== null || beganMs === null) return true;
-    const restMs = endedMs === null ? Math.min(FIRST_MS, this.periodMs) : this.periodMs;
+    const restMs = endedMs === null ? Math.min(FIRST_MS, this.periodMs()) : this.periodMs();
     return Math.abs(this.nowMs() - beganMs) >= restMs;
   }
 

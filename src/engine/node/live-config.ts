@@ -1,6 +1,6 @@
 /**
- * The config of a running node. Only the tokens, the members, their keys, addresses and roles, and the log's quorums can
- * change: `config.toml` is updated when a member is added, removed, promoted or given a new
+ * The config of a running node. Only the tokens, the cluster's live settings, the members, their keys, addresses
+ * and roles, and the log's quorums can change: `config.toml` is updated when a member is added, removed, promoted or given a new
  * identity (docs/operations.md). Links and allow lists look them up here on every use. Other edits
  * to the file take effect at the next start. Never writes a config that a start would reject.
  */
@@ -34,6 +34,7 @@ import { rewriteFile } from "../os/replace-file.ts";
 import type { LogTerm } from "../paxos/services/register.ts";
 import { type PublicKeys, publicKeyText } from "../wire/identity.ts";
 import { allowedPeersOf } from "./link/member-links.ts";
+import { LiveSettings } from "./settings/live-settings.ts";
 
 /** Transforms the text of `config.toml`. */
 export type EditConfig = (text: string) => string;
@@ -41,6 +42,9 @@ export type EditConfig = (text: string) => string;
 export class LiveConfig {
   /** The node's config, whose `self`, `members` and `merge` are always current. */
   readonly node: NodeConfig;
+  readonly settings: LiveSettings;
+  /** Makes a quorum the cluster's setting. The daemon provides this once it can commit. */
+  stateBackupQuorum: (quorum: number) => Promise<void> = async () => {};
   private readonly now: { members: readonly MemberConfig[]; merge: NodeConfig["merge"] };
   private allowedKeys: ReadonlyMap<string, NodeId>;
   private taking: Promise<unknown> = Promise.resolve();
@@ -61,6 +65,7 @@ export class LiveConfig {
         return now.merge;
       },
     };
+    this.settings = new LiveSettings(this.node);
   }
 
   tokenSources(): string[] {
@@ -120,12 +125,17 @@ export class LiveConfig {
       const { now, node } = this;
       const { text, loaded } = await this.checkTerm(term);
       await rewriteFile(join(node.dir, CONFIG_FILE), text);
+      this.settings.follow(loaded);
+      // An earlier `config set` would otherwise overrule the quorum that the promotion was given.
+      if (term.primary === node.self.name && loaded.merge.backupquorum !== term.backupquorum)
+        await this.stateBackupQuorum(term.backupquorum);
       const roles = new Map(loaded.members.map((member) => [member.name, member.roles]));
       now.members = now.members.map((each) => ({
         ...each,
         roles: roles.get(each.name) ?? each.roles,
       }));
-      const { epoch, primary, secondaries, backupquorum, logSeed } = loaded.merge;
+      const { epoch, primary, secondaries, logSeed } = loaded.merge;
+      const { backupquorum } = term;
       now.merge = { ...now.merge, epoch, primary, secondaries, backupquorum, logSeed };
     });
   }
@@ -202,7 +212,8 @@ export class LiveConfig {
     const path = join(node.dir, CONFIG_FILE);
     const text = await readText(path, CONFIG_LIMIT);
     const next = edit(text);
-    const { members, merge } = await loadNode(node.dir, next);
+    const loaded = await loadNode(node.dir, next);
+    const { members, merge } = loaded;
     if (next !== text) await rewriteFile(path, next);
     const known = new Map(now.members.map((member) => [member.name, member]));
     const changed = now.members
@@ -242,6 +253,7 @@ export class LiveConfig {
       storagequorum,
     };
     this.allowedKeys = allowedPeersOf(now.members);
+    this.settings.follow(loaded);
     return changed;
   }
 }

@@ -71,6 +71,8 @@ export class ClusterSecret implements KeyringSource {
   lacking = "no member has been asked yet";
   private readonly deps: SecretDeps;
   private rounds = 0;
+  /** Whether a secret setting needs the secret, on a node that serves nothing else that does. */
+  private isWanted = false;
   /** The keys derived from this node's newest secret, whether or not that is the cluster's. */
   private held: Keyring | null = null;
   /** The ID of the secret that this node's file is known to hold. */
@@ -95,6 +97,14 @@ export class ClusterSecret implements KeyringSource {
 
   keyring(): Keyring | null {
     return this.isWrong() ? null : this.held;
+  }
+
+  /** Returns the keyring. Otherwise it throws NOT_READY, and the node fetches the secret. */
+  require(): Keyring {
+    const keyring = this.keyring();
+    if (keyring !== null) return keyring;
+    this.isWanted = true;
+    throw new EngineError("NOT_READY", `${this.deps.self} does not have the cluster's secret yet`);
   }
 
   isWrong(): boolean {
@@ -176,7 +186,7 @@ export class ClusterSecret implements KeyringSource {
     const { deps } = table;
     const round = this.rounds++;
     if (this.isWrong()) yield* this.search(table);
-    if (this.held === null && this.deps.isNeeded) yield* this.fetchFirst(table);
+    if (this.held === null && (this.deps.isNeeded || this.isWanted)) yield* this.fetchFirst(table);
     const keyring = this.keyring();
     if (keyring === null) return;
     if (keyring.id !== this.storedId) {

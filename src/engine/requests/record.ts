@@ -78,6 +78,7 @@ export class RequestRecord {
   lostCount = 0;
   private readonly files: RecordFiles;
   private readonly clock: RecordClock;
+  keepsReads: boolean;
   private readonly settings: RecordSettings;
   private readonly streams: ReadonlyMap<LineKind, Stream>;
   private beganMs: number;
@@ -96,6 +97,7 @@ export class RequestRecord {
     this.files = files;
     this.clock = clock;
     this.settings = settings;
+    this.keepsReads = settings.reads;
     this.beganMs = clock.timeMs();
     this.wholeMs = this.beganMs;
     this.streams = new Map(
@@ -111,7 +113,7 @@ export class RequestRecord {
   }
 
   keeps(kind: LineKind): boolean {
-    return this.settings.bytesMax > 0 && (kind !== "read" || this.settings.reads);
+    return this.settings.bytesMax > 0 && (kind !== "read" || this.keepsReads);
   }
 
   /** Lets the record use its files, once the node holds the lock of its directory. */

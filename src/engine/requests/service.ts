@@ -50,8 +50,8 @@ export class RequestService implements RequestSink {
   private readonly links: RecordLinks;
   private readonly record: RequestRecord;
   private readonly taps: Taps;
-  private readonly webhooks: readonly LineWebhook[];
-  private readonly alwaysWantsReads: boolean;
+  private webhooks: readonly LineWebhook[] = [];
+  private alwaysWantsReads = false;
   /** The beginning of the IDs that this run gives to lines and to taps. */
   private readonly run: string;
   private idCount = 0;
@@ -66,9 +66,24 @@ export class RequestService implements RequestSink {
     };
     this.record = new RequestRecord(files, clock, settings);
     this.taps = new Taps(clock);
-    this.webhooks = webhooks.map((each) => new LineWebhook(clock, each));
-    this.alwaysWantsReads = this.record.keeps("read") || webhooks.some((each) => each.takesReads);
+    this.configure(settings.reads, webhooks);
     this.run = `${self}-${clock.timeMs().toString(36)}n`;
+  }
+
+  /** Changes whether reads are recorded, and the webhooks. One that keeps its name keeps the lines that wait for it. */
+  configure(keepsReads: boolean, options: readonly LineWebhookOptions[]): void {
+    const before = this.webhooks;
+    this.record.keepsReads = keepsReads;
+    this.webhooks = options.map((each) => {
+      const kept = before.find(
+        ({ options }) => options.name === each.name && options.format === each.format,
+      );
+      return kept === undefined
+        ? new LineWebhook(this.clock, each)
+        : Object.assign(kept, { options: each });
+    });
+    for (const each of before) if (!this.webhooks.includes(each)) void each.close();
+    this.alwaysWantsReads = this.record.keeps("read") || options.some((each) => each.takesReads);
   }
 
   get wantsReads(): boolean {

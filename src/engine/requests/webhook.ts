@@ -29,7 +29,7 @@ export type LineWebhookOptions = {
 
 export class LineWebhook {
   failure: string | null = null;
-  readonly options: LineWebhookOptions;
+  options: LineWebhookOptions;
   private readonly clock: RecordClock;
   /** The queues, with the kinds that matter most first. */
   private readonly queues = new Map<LineKind, LineQueue>(
@@ -66,10 +66,10 @@ export class LineWebhook {
   }
 
   private async send(): Promise<void> {
-    const { post, onState, batchCount } = this.options;
     await this.clock.sleep(PAUSE_MS);
     let bodies: string[] = [];
     for (let retryMs = RETRY_MS_MIN; !this.isClosed;) {
+      const { post, onState, batchCount } = this.options;
       for (const queue of this.queues.values())
         while (queue.count > 0 && bodies.length < POSTS_MAX)
           bodies.push(`${queue.take(BODY_LENGTH_MAX, batchCount).join("\n")}\n`);

@@ -150,6 +150,8 @@ export const replicatedKeys = {
    * `[from, to)`.
    */
   passedOver: fixed("paxos/passed-over"),
+  /** The settings that all nodes share (paxos/services/settings-row.ts). */
+  settings: fixed("cluster/settings"),
   /** The members and their disk IDs, as of the last change. */
   clusterMap: fixed("cluster/map"),
   /** The marker of a finalized cluster, which can no longer be downgraded (paxos/cluster/finalized.ts). */

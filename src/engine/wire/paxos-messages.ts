@@ -47,6 +47,14 @@ const CALL_BYTES_MAX = 9 * 1_024 * 1_024;
 /** The length of a disk ID. */
 export const BIRTH_BYTES = 8;
 
+export const SETTINGS_BYTES_MAX = 512 * 1_024;
+/** The cluster's settings as JSON. `secretId` names the secret that encrypts the secret ones, or is empty. */
+export const settingsRowFields = {
+  version: u53,
+  secretId: text(64),
+  json: bytes(SETTINGS_BYTES_MAX),
+};
+
 const scope = { cluster: fixed(8), epoch: u53, birth: fixed(BIRTH_BYTES) };
 const hash = fixed(32);
 const name = text(32);
@@ -179,6 +187,8 @@ export const paxosRequests = {
       ),
     },
   ],
+  /** Stores the next version of the cluster's settings. */
+  "cluster.settings": [185, settingsRowFields],
   /** Reserves a member for a planned stop, unless a member is already reserved. */
   "cluster.reserve": [90, { id: name, run: runIdField }],
   /** Begins a rotation of the TLS authority, or finishes it if `next` is null. */

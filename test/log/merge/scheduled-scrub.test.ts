@@ -66,7 +66,7 @@ function bench() {
     const schedule = new ScrubSchedule(
       { notes, monotonicMs, timeMs: () => clock.timeMs },
       "log",
-      PERIOD_MS,
+      () => PERIOD_MS,
     );
     const reached = schedule.reached.bind(schedule);
     schedule.reached = function* (position): Task {

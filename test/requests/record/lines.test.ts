@@ -99,21 +99,19 @@ test("a line names a copy, a missing bucket and the user whom mc changes", async
   ]);
 });
 
-test("doctor names a webhook that fails, and a node without the others' proxies", () => {
+test("doctor names a webhook that fails", () => {
   const nodes = [
     {
       id: "a",
       facts: {
-        proxies: ["10.0.0.5"],
         failingWebhooks: [{ name: "requests", reason: "it is down" }],
       },
     },
-    { id: "b", facts: { proxies: [], failingWebhooks: [] } },
+    { id: "b", facts: { failingWebhooks: [] } },
     { id: "c", facts: null },
   ];
   expect(checkRequests({ nodes })).toMatchObject([
     { node: "a", problem: expect.stringContaining("it is down") },
-    { node: "b", fix: "give it --proxies 10.0.0.5, and restart it" },
   ]);
   expect(checkRequests({ nodes: nodes.slice(1) })).toEqual([]);
 });

@@ -2,7 +2,7 @@
  * Reads the values of a config file by the table of settings. Checks between settings are the
  * business of whoever takes the values.
  */
-import type { EngineErrorOptions } from "../../base/errors.ts";
+import { EngineError, type EngineErrorOptions } from "../../base/errors.ts";
 import { WEBHOOKS_MAX } from "../../s3/metadata/feed/schema.ts";
 import type { Setting, TomlFile, TomlSection } from "../toml-section.ts";
 import { webhookNameSchema } from "../webhook-config.ts";
@@ -14,6 +14,19 @@ export type GivenValue = {
   readonly shown: Setting;
   readonly line: number;
 };
+
+export type GivenValues = ReadonlyMap<string, GivenValue>;
+
+/** Takes the chosen keys from `fresh`, and all others from `kept`. */
+export const mixed = (
+  kept: GivenValues,
+  fresh: GivenValues,
+  isChosen: (key: string) => boolean,
+): GivenValues =>
+  new Map([
+    ...[...kept].filter(([key]) => !isChosen(key)),
+    ...[...fresh].filter(([key]) => isChosen(key)),
+  ]);
 
 type SectionValues<Section extends string> = {
   [Key in SettingKey as Key extends `${Section}.${infer Name}` ? Name : never]: SettingValue<Key>;
@@ -51,11 +64,12 @@ export function readGivenValues(file: TomlFile): Map<string, GivenValue> {
 
 /** The values of all settings: those that are given, and the defaults of the others. */
 export class SettingValues {
-  readonly given: ReadonlyMap<string, GivenValue>;
-  private readonly file: TomlFile;
+  readonly given: GivenValues;
+  private readonly file: TomlFile | null;
   private readonly derived = new Map<string, Setting>();
 
-  constructor(file: TomlFile, given: ReadonlyMap<string, GivenValue>) {
+  /** Errors name the line in `file`, if the values come from one. */
+  constructor(file: TomlFile | null, given: GivenValues) {
     this.file = file;
     this.given = given;
   }
@@ -95,6 +109,11 @@ export class SettingValues {
 
   /** Rejects a value that matches its schema, but contradicts another. */
   refuse(key: string, detail: string, advice?: EngineErrorOptions): never {
+    if (this.file === null)
+      throw new EngineError("BAD_CONFIG", `${key} ${detail}`, {
+        hint: "change both settings at once",
+        ...advice,
+      });
     const line = this.given.get(key)?.line ?? this.file.headerLine(key.replace(/\..*/, ""), 0);
     return this.file.refuse(line, `${key} ${detail}`, advice);
   }

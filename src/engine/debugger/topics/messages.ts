@@ -114,6 +114,7 @@ export const MESSAGES: Readonly<Record<string, string>> = {
     "A node asks to record a new disk, keys and address for a member on another machine.",
   "cluster.finalize": "An operator ends an upgrade, after which no earlier release can run.",
   "cluster.place": "A node asks to record the zones and capacities of members.",
+  "cluster.settings": "A member stores the next version of the settings that all nodes share.",
   "cluster.reserve": "A drain asks to reserve a member for a stop, unless another one is reserved.",
   "cluster.authority": "An operator begins or finishes a rotation of the cluster's TLS authority.",
   "log.resume": "An operator lets a restored log sign again.",

@@ -18,6 +18,7 @@ import type { LogPort } from "../log/log-port.ts";
 import type { ReceiptKeyFile } from "../log/receipt-key-file.ts";
 import type { TermDriver } from "../log/term-driver.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { SettingsService } from "../settings/service.ts";
 import type { Disk } from "../store/disk.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import type { DiskWatch } from "./disk-watch.ts";
@@ -45,6 +46,7 @@ export type OpenServices = {
   readonly listener: Listener;
   readonly etcd: EtcdHost;
   readonly finalizer: Finalizer;
+  readonly settings: SettingsService;
   readonly volumes: Volumes;
   readonly zones: Zones;
   readonly reservations: Reservations;

@@ -39,8 +39,8 @@ export class Scrubs {
     const { node, disk, others, fail } = parts;
     const { signal } = this.stop;
     const periodsMs = node.scrubPeriodsMs;
-    const store = scrubScheduleOn(disk, "store", periodsMs.store, fail);
-    const volumes = scrubScheduleOn(disk, "volumes", periodsMs.volumes, fail);
+    const store = scrubScheduleOn(disk, "store", () => periodsMs.store, fail);
+    const volumes = scrubScheduleOn(disk, "volumes", () => periodsMs.volumes, fail);
     this.schedules = { store, log: others.log, volumes, s3: others.s3 };
     const volumeScrub = new VolumeScrub(volumes, {
       ...parts,

@@ -30,7 +30,7 @@ import { MarkRecorder } from "../events/marks.ts";
 import { ClientPorts } from "../http/client-ports.ts";
 import { etcdUrlOf } from "../kv/host.ts";
 import { LiveConfig } from "../live-config.ts";
-import { requestServiceOf } from "../requests/service.ts";
+import { requestServiceOf, takeRequestSettings } from "../requests/service.ts";
 import { S3Host } from "../s3/host.ts";
 import { PresetApplier } from "../s3/presets.ts";
 import { Lifecycle } from "./lifecycle.ts";
@@ -69,6 +69,7 @@ export class DaemonState {
   member: OpenMember | null = null;
   services: OpenServices | null = null;
   sampler: StateSampler | null = null;
+  private wasReady = false;
 
   constructor(node: NodeConfig, options: DaemonOptions) {
     this.config = new LiveConfig(node);
@@ -112,6 +113,12 @@ export class DaemonState {
       logLine: options.logLine,
       logAccess: this.events.access.log,
       halt: (error) => this.lifecycle.stopWith(error),
+    });
+    this.config.settings.onChange(() => {
+      this.s3.takeSettings();
+      takeRequestSettings(this.requests, this.node, this.events);
+      this.services?.etcd.takeSettings();
+      for (const lanes of Object.values(this.member?.lanes ?? {})) lanes.passSettings();
     });
   }
 
@@ -214,6 +221,9 @@ export class DaemonState {
         : [...this.missing, ...this.stalls.missing(), ...pendingStepsOf(member.replica)];
     const missing = steps.length > 0 ? steps : [...this.s3.missing(), ...this.clients.missing()];
     if (missing.length === 0) this.s3.onNodeReady();
+    // A node that was away must not serve by settings that have changed meanwhile, such as the proxies.
+    if (missing.length === 0 && !this.wasReady) this.services?.settings.keeper.adoptStored();
+    this.wasReady = missing.length === 0;
     const damage = this.damage.list();
     return { ready: missing.length === 0, missing, ...(damage.length > 0 ? { damage } : {}) };
   }

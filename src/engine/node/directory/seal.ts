@@ -36,7 +36,7 @@ type Change = { readonly path: string; readonly text: string | null };
 
 /** Matches the node's own secret files, with their drafts, those that were set aside, and an editor's copies. */
 const SECRET_NAME =
-  /^(identity|log\.key|cluster\.secret|secret|authority\.key|node\.pem)(\.([0-9a-f]+|replaced-[0-9a-f]+|bak|old|orig)|~)?$/;
+  /^(identity|log\.key|cluster\.secret|settings\.copy|secret|authority\.key|node\.pem)(\.([0-9a-f]+|replaced-[0-9a-f]+|bak|old|orig)|~)?$/;
 const CONFIG_NAME = /^(old-)?config\.toml(\.(bak|old|orig)|~)?$/;
 
 const pathsIn = (folder: string): string[] =>

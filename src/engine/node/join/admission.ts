@@ -10,7 +10,7 @@ import { withValues } from "../../config/checked-edit.ts";
 import { readLogSeed } from "../../config/config.ts";
 import { hasLogKey } from "../../config/log-key.ts";
 import { memberTextOf, withMember } from "../../config/member-text.ts";
-import { portableConfig } from "../../config/portable.ts";
+import { portableConfig, withoutSharedValues } from "../../config/portable.ts";
 import { removalOf } from "../../config/settings/table.ts";
 import { witnessPolicyBytes } from "../../config/witness-config.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
@@ -130,7 +130,8 @@ async function welcomeOf(parts: DaemonState, entry: AdmissionRequest): Promise<J
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const admitter = admitterOf(parts, entry);
   const voters = votersForJoiner(admitter, name, random(BIRTH_BYTES));
-  let text = await portableConfig(node);
+  const { ledger } = parts.config.settings;
+  let text = withoutSharedValues(await portableConfig(node), { ...node, ledger });
   const voterOf = (id: string) => voters.find((each) => each.id === id) ?? null;
   for (const member of node.members)
     text = withMember(text, memberTextOf({ ...member, voter: voterOf(member.name) }));
@@ -159,6 +160,7 @@ async function welcomeOf(parts: DaemonState, entry: AdmissionRequest): Promise<J
     : null;
   return {
     config,
+    ledger: ledger ?? undefined,
     logSeed: logSeed?.toHex() ?? null,
     witnessPolicy: witnessPolicyBytes(node)?.toBase64() ?? null,
     authority: parts.clients.issuer?.adopted?.slice(),

@@ -38,6 +38,7 @@ import {
   methodRefused,
 } from "../../http/types.ts";
 import { judgeTls, type SchemedReply } from "../../operations/join/protection.ts";
+import { ledgerSchema } from "../../operations/settings/ledger.ts";
 import { random } from "../../os/random.ts";
 import type { NoReply, PollRound } from "../../paxos/cluster/founding.ts";
 import { seal, unseal } from "../../s3/protocol/cipher.ts";
@@ -80,6 +81,8 @@ export type AdmissionRequest = ReceivedJson<typeof entry>;
 /** The reply to an admitted node. `config` omits the settings that are specific to a machine. */
 const welcome = {
   config: text,
+  /** The cluster's settings, once its upgrade is finalized. */
+  ledger: optional(ledgerSchema),
   logSeed: orNull(text),
   witnessPolicy: orNull(text),
   /** The seeds of the cluster's own TLS authority, if the member has adopted them. */

@@ -27,6 +27,7 @@ import { publishFirstWait } from "../../config/first-wait.ts";
 import { createSeedFile, setSeedAside } from "../../config/identity-file.ts";
 import { memberLines } from "../../config/member-text.ts";
 import { accessRulesOf } from "../../config/security-config.ts";
+import { writeSettingsCopy } from "../../config/settings/copy.ts";
 import { futureOf, type Task, toPromise } from "../../host/task.ts";
 import { admitCaller } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/health.ts";
@@ -336,7 +337,7 @@ class JoinServer {
 /** Writes the files of an admitted node. The config comes last, so after a crash the node still counts as new. */
 async function writeJoinedNode(
   listed: PeeredSettings,
-  { config, logSeed, witnessPolicy, authority = [], secret }: Welcome,
+  { config, ledger, logSeed, witnessPolicy, authority = [], secret }: Welcome,
   isReachedByTls: boolean,
 ): Promise<void> {
   const { dir } = listed;
@@ -345,6 +346,7 @@ async function writeJoinedNode(
   const text = ownConfig(listed, await ownValues(listed), config, hasTls);
   setSeedAside(join(dir, LOG_KEY_FILE));
   if (logSeed !== null) createSeedFile(join(dir, LOG_KEY_FILE), Uint8Array.fromHex(logSeed));
+  if (ledger !== undefined) await writeSettingsCopy(dir, ledger);
   const { witnessPolicy: policy, tls } = await loadNode(dir, text);
   // With these, the node's first certificate as a member is one that clients trust.
   const seeds = seedsIn(authority);

@@ -70,6 +70,7 @@ export class EtcdHost {
   private readonly closed = new AbortController();
   private readonly ends: (() => void)[] = [];
   private server: HttpServer | null = null;
+  private stopProgress = (): void => {};
   private api: EtcdApi | null = null;
   private readonly leaders = { last: "", count: 0 };
 
@@ -145,19 +146,22 @@ export class EtcdHost {
     await this.server?.close(GRACE_MS);
   }
 
+  /** Sends the watches' progress notices at the interval of the settings, once the API is in use. */
+  takeSettings(): void {
+    if (this.api === null) return;
+    this.stopProgress();
+    this.stopProgress = repeatEvery(this.parts.node.etcdLimits.progressMs, () => {
+      this.store.watches.notifyProgress();
+      this.store.wake();
+    });
+  }
+
   private async loaded(): Promise<EtcdApi> {
     if (this.api !== null) return this.api;
     const { EtcdApi } = await import("../../kv/etcd/api.ts");
     if (this.api !== null) return this.api;
     const api = new EtcdApi(this.apiDeps());
-    const every = (ms: number, work: () => void): void => {
-      this.ends.push(repeatEvery(ms, work));
-    };
-    every(this.parts.node.etcdLimits.progressMs, () => {
-      this.store.watches.notifyProgress();
-      this.store.wake();
-    });
-    every(CHECK_MS, () => {
+    const check = repeatEvery(CHECK_MS, () => {
       try {
         this.store.wake();
         api.checkStreams();
@@ -165,7 +169,9 @@ export class EtcdHost {
         api.failStreams(toEtcdError(error));
       }
     });
+    this.ends.push(check, () => this.stopProgress());
     this.api = api;
+    this.takeSettings();
     return api;
   }
 

@@ -110,6 +110,11 @@ export class Lanes {
       pipe.notify("setMembers", this.node.members, changed);
   }
 
+  passSettings(): void {
+    for (const { pipe } of this.running.values())
+      pipe.notify("setSettings", this.node.s3, this.node.volumes);
+  }
+
   trustClients(trust: ClientTrust): void {
     for (const { pipe } of this.running.values()) pipe.notify("trustClients", trust);
   }

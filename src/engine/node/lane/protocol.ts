@@ -49,6 +49,7 @@ export type MainThreadCalls = {
 };
 
 export type LaneCalls = {
+  setSettings(s3: LaneConfig["s3"], volumes: LaneConfig["volumes"]): void;
   /** Updates the member list. The members in `changed` have new keys or addresses, or have left. */
   setMembers(members: readonly MemberConfig[], changed: readonly NodeId[]): void;
   trustClients(trust: ClientTrust): void;

@@ -61,6 +61,11 @@ main.serve<LaneCalls>({
     volumes?.cutLinks(changed);
     s3?.cutLinks(changed);
   },
+  setSettings(s3Settings, volumeSettings) {
+    Object.assign(config.s3, s3Settings);
+    Object.assign(config.volumes, volumeSettings);
+    volumes?.takeSettings(volumeSettings);
+  },
   trustClients,
   setDisks: (disks) => hosting.disks.take(disks),
   takeLink: (link) => links.adopt(link),

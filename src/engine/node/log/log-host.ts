@@ -89,7 +89,7 @@ export class LogHost {
     this.calls = new MemberCalls(node);
     this.use = new LogUseWatch(this.calls, () => this.status());
     this.scrubber = new LogScrubber(this.scrubberDeps());
-    this.schedule = scrubScheduleOn(disk, "log", node.scrubPeriodsMs.log, halt);
+    this.schedule = scrubScheduleOn(disk, "log", () => node.scrubPeriodsMs.log, halt);
     try {
       if (isRebuilding(node.dir))
         throw new EngineError("STORE_CORRUPT", "its rebuild is unfinished");

@@ -18,12 +18,7 @@ import { recordFilesIn } from "./files.ts";
 
 const BATCH_COUNT = 1_000;
 
-/** Makes the service, which takes the log's lines about access too. Throws BAD_OPTION for MinIO's variables. */
-export function requestServiceOf(
-  node: NodeConfig,
-  events: EventLog,
-  links: RecordLinks,
-): RequestService {
+function webhooksOf(node: NodeConfig, events: EventLog): LineWebhookOptions[] {
   const { webhook, reads } = node.requests;
   const postingTo = (
     config: WebhookConfig,
@@ -53,13 +48,28 @@ export function requestServiceOf(
       takesReads: reads,
       batchCount: BATCH_COUNT,
     });
+  return webhooks;
+}
+
+export const takeRequestSettings = (
+  service: RequestService,
+  node: NodeConfig,
+  events: EventLog,
+): void => service.configure(node.requests.reads, webhooksOf(node, events));
+
+/** Makes the service, which takes the log's lines about access too. Throws BAD_OPTION for MinIO's variables. */
+export function requestServiceOf(
+  node: NodeConfig,
+  events: EventLog,
+  links: RecordLinks,
+): RequestService {
   const service = new RequestService({
     self: node.self.name,
     settings: recordSettingsOf(node.requests, spaceOf(node.dir).totalBytes),
     files: recordFilesIn(node.dir),
     clock: { ...REAL_CLOCK, sleep: (ms) => sleep(ms, undefined, { ref: false }) },
     links,
-    webhooks,
+    webhooks: webhooksOf(node, events),
   });
   events.access.onLine = (message, fields) => {
     const line = lineOfAccess(message, fields);

@@ -38,7 +38,7 @@ import { readRawSpans } from "../../s3/api/data/jobs.ts";
 import { divideTransitBudget } from "../../s3/api/data/transit.ts";
 import { type GatewayOptions, S3Gateway } from "../../s3/api/gateway.ts";
 import { issuersIn, type ProviderProblem, SignIn } from "../../s3/api/sign-in/sign-in.ts";
-import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
+import { SMALL_CHUNK_BYTES, type Webhook } from "../../s3/chunks/deps.ts";
 import type { MainChunkCalls } from "../../s3/chunks/lane.ts";
 import type { ChunkSpan } from "../../s3/chunks/transfer/reader.ts";
 import { loadChecksums } from "../../s3/protocol/checksums.ts";
@@ -64,7 +64,7 @@ import type { PresetApplier } from "./presets.ts";
 import { REAL_PROVIDER_DEPS } from "./providers.ts";
 import { clusterSecretOf, followSecret } from "./secret.ts";
 import { siteNamesOf } from "./site-names.ts";
-import { openWebhooks } from "./webhooks.ts";
+import { openWebhook } from "./webhooks.ts";
 
 const CONNECTIONS_MAX = 4_096;
 const SETTLE_MS = 1_000;
@@ -98,7 +98,7 @@ export class S3Host {
   readonly admin: S3Admin;
   readonly signIn: SignIn;
   private readonly backlog: Backlog;
-  private readonly webhooks: NodeS3Deps["webhooks"];
+  private readonly webhooks = new Map<string, Webhook>();
   private lanes: S3Lanes | null = null;
   private server: LanePort | null = null;
   private port = 0;
@@ -115,11 +115,19 @@ export class S3Host {
     this.hooks = hooks;
     const { backlogBytes } = divideTransitBudget(node.s3.transitBytes, node.chunkLanes);
     this.backlog = new Backlog(newSharedBacklog(backlogBytes), hooks.mark);
-    this.webhooks = openWebhooks([...node.webhooks, ...variableWebhooksOf(node)]);
+    this.takeSettings();
     this.secret = clusterSecretOf(node, () => this.table, hooks.logLine);
     this.signIn = new SignIn(REAL_PROVIDER_DEPS);
     this.gateway = new S3Gateway({
-      ...node.s3,
+      get reads() {
+        return node.s3.reads;
+      },
+      get domain() {
+        return node.s3.domain;
+      },
+      get signatureV2() {
+        return node.s3.signatureV2;
+      },
       signIn: this.signIn,
       logAccess: hooks.logAccess,
       requests: hooks.requests,
@@ -144,6 +152,13 @@ export class S3Host {
       secret: this.secret,
       random,
     });
+  }
+
+  /** Opens the webhooks of the settings, in place of any earlier ones. Of two with one name, the later one counts. */
+  takeSettings(): void {
+    this.webhooks.clear();
+    for (const each of [...this.node.webhooks, ...variableWebhooksOf(this.node)])
+      this.webhooks.set(each.name, openWebhook(each));
   }
 
   /** Opens the S3 port, before the store is open. */

@@ -7,17 +7,21 @@ import type { SiteNames } from "../../s3/api/website/hosts.ts";
 export function siteNamesOf(node: NodeConfig): SiteNames {
   const { s3, listen } = node;
   const scheme = node.tls === null || node.websitePlain ? "http" : "https";
-  const publicHosts = s3.publicUrl === null ? [] : [new URL(s3.publicUrl).hostname];
   // Each page asks, and the list of members is replaced when one changes.
   const known = new WeakMap<NodeConfig["members"], readonly string[]>();
-  const hostsOf = (members: NodeConfig["members"]): string[] => [
-    ...publicHosts,
-    ...members.flatMap(({ peer, admin }) => [peer.host.toLowerCase(), admin.host.toLowerCase()]),
-  ];
+  const hostsOf = (members: NodeConfig["members"]): string[] =>
+    members.flatMap(({ peer, admin }) => [peer.host.toLowerCase(), admin.host.toLowerCase()]);
   return {
-    domain: s3.websiteDomain,
-    s3Domain: s3.domain,
-    serviceHosts: () => known.getOrInsertComputed(node.members, hostsOf),
+    get domain() {
+      return s3.websiteDomain;
+    },
+    get s3Domain() {
+      return s3.domain;
+    },
+    serviceHosts() {
+      const hosts = known.getOrInsertComputed(node.members, hostsOf);
+      return s3.publicUrl === null ? hosts : [new URL(s3.publicUrl).hostname, ...hosts];
+    },
     urlOf: (host) =>
       listen.website && (URL.parse(`${scheme}://${host}:${listen.website.port}`)?.href ?? null),
   };

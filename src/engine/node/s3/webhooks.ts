@@ -13,10 +13,6 @@ import { WEBHOOK_WIDTH } from "../../s3/feed/delivery.ts";
 const ANSWER_MS = 30_000;
 const ANSWER_BYTES_MAX = 64 * 1_024;
 
-/** Of two webhooks with one name, the later one counts. */
-export const openWebhooks = (configs: readonly WebhookConfig[]): Map<string, Webhook> =>
-  new Map(configs.map((config) => [config.name, openWebhook(config)]));
-
 export function openWebhook({ endpoint, authToken }: WebhookConfig): Webhook {
   const headers: Record<string, string> = { "content-type": "application/json" };
   if (authToken !== null)

@@ -39,7 +39,7 @@ export function cursorStoreOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt
 export const scrubScheduleOn = (
   disk: Disk,
   name: string,
-  periodMs: number,
+  periodMs: () => number,
   halt: Halt,
 ): ScrubSchedule =>
   new ScrubSchedule({ ...REAL_CLOCK, notes: cursorStoreOn(disk, halt) }, name, periodMs);

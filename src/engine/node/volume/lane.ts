@@ -118,6 +118,10 @@ export class VolumeLane {
     return this.opened?.links.accept(from, channel, lane) ?? null;
   }
 
+  takeSettings(settings: LaneConfig["volumes"]): void {
+    if (this.opened !== null) Object.assign(this.opened.host.limits, settings);
+  }
+
   cutLinks(members: readonly NodeId[]): void {
     this.opened?.links.cut(members);
   }

@@ -14,6 +14,8 @@ import type { View } from "../services/view.ts";
 export const RELEASE_FORMAT = 10;
 /** That format in the previous release, the oldest that may share a cluster with this one (operations/floor.ts). */
 export const FLOOR_FORMAT = 9;
+/** The first format of the `cluster` service that has the cluster's settings. */
+export const SHARED_SETTINGS_FORMAT = 10;
 /** The first format of the `cluster` service that allows the lease clock of the keys. */
 export const LEASE_CLOCK_FORMAT = 8;
 /** The first format of the `cluster` service that allows format 2 of the `log` database. */

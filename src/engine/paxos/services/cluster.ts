@@ -45,6 +45,7 @@ import { bootNumberOf, putReservation, reservationIn } from "../cluster/reservat
 import { decideAuthority } from "./authority.ts";
 import type { PaxosCommand } from "./command.ts";
 import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";
+import { decideSettings } from "./settings-row.ts";
 import type { View } from "./view.ts";
 
 type Change = RequestOf<"cluster.change">;
@@ -60,6 +61,7 @@ type Write =
   | Renew
   | RequestOf<
       | "cluster.boot"
+      | "cluster.settings"
       | "cluster.forget"
       | "cluster.finalize"
       | "cluster.place"
@@ -72,6 +74,7 @@ const isWrite = (body: WireRequest): body is Write =>
   body.kind === "cluster.amend" ||
   body.kind === "cluster.move" ||
   body.kind === "cluster.boot" ||
+  body.kind === "cluster.settings" ||
   body.kind === "cluster.renew" ||
   body.kind === "cluster.forget" ||
   body.kind === "cluster.finalize" ||
@@ -100,6 +103,7 @@ export const clusterService: PaxosService = {
     if (body.kind === "cluster.change") return change(body, map, view, version);
     if (body.kind === "cluster.invite") return invite(body, map, view, version);
     if (body.kind === "cluster.renew") return renew(body, map, view, version);
+    if (body.kind === "cluster.settings") return decideSettings(body, view, mapAnswer(map));
     if (body.kind === "cluster.move") return move(body, map, view, version);
     if (body.kind === "cluster.amend") return updateSettings(body, map, view, version);
     if (body.kind === "cluster.finalize") return finalize(body.readers, map, view);
@@ -127,6 +131,8 @@ function keysOf(body: Write): Uint8Array[] {
         replicatedKeys.memberAddress(body.id),
         FORMAT_KEY,
       ];
+    case "cluster.settings":
+      return [replicatedKeys.settings()];
     case "cluster.boot":
       return [replicatedKeys.boot(body.id)];
     case "cluster.authority":

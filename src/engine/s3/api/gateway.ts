@@ -154,7 +154,9 @@ export class S3Gateway {
         if (keyring !== null) return keyring;
         throw new EngineError("NOT_READY", "this node does not have the cluster's secret");
       },
-      signatureV2: options.signatureV2,
+      get signatureV2() {
+        return options.signatureV2;
+      },
       sizes: options.sizes ?? REAL_SIZES,
       minio: options.minio,
       sites: options.sites ?? DEFAULT_SITE_NAMES,
@@ -166,7 +168,9 @@ export class S3Gateway {
       transfers: new TransferSlots(table.mover),
       lanes: options.lanes(),
       large: options.large,
-      reads: options.reads,
+      get reads() {
+        return options.reads;
+      },
       listings: new Semaphore(LISTINGS_MAX, "both ends"),
       listBudget: new ListBudget(table.deps),
       openedMs: table.deps.monotonicMs(),

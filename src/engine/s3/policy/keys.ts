@@ -123,13 +123,14 @@ export const rootCredentials = (clusterSecret: Uint8Array): S3Credentials =>
 export const secretIdOf = (clusterSecret: Uint8Array): string =>
   deriveFromSecret(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
 
-/** The kind of value that the keyring encrypts: an access key's secret, a data key, a session, or an issuer's secrets. */
-export type SealPurpose = "access" | "data" | "session" | "issuer";
+/** The kind of value that the keyring encrypts: an access key's secret, a data key, a session, an issuer's secrets, or a setting. */
+export type SealPurpose = "access" | "data" | "session" | "issuer" | "setting";
 const SEALING = {
   access: "cairn s3 key sealing",
   data: "cairn s3 data key sealing",
   session: "cairn s3 session sealing",
   issuer: "cairn s3 issuer sealing",
+  setting: "cairn setting sealing",
 } as const;
 
 /** Encrypts stored keys under the current cluster secret, and decrypts them with it or an earlier secret. */

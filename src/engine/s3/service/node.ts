@@ -284,11 +284,14 @@ export class S3Node {
       this.every("floor", FLOOR_MS, () => this.chunkIds.raiseFloor()),
       this.every("gc", EARLY_COLLECT_MS, () => this.collectIfDue()),
       this.every("expiry", EXPIRE_MS, () => this.expireAtLeader()),
-      this.every("scrub", Math.min(SCRUB_CHECK_MS, deps.settings.scrubPeriodMs), () =>
-        this.scrubber.run(
-          () => this.collector.storedBytes,
-          () => this.afterScrub(),
-        ),
+      this.every(
+        "scrub",
+        () => Math.min(SCRUB_CHECK_MS, deps.settings.scrubPeriodMs),
+        () =>
+          this.scrubber.run(
+            () => this.collector.storedBytes,
+            () => this.afterScrub(),
+          ),
       ),
     ];
   }

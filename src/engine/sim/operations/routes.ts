@@ -24,7 +24,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
     dropsLargePackets: false,
   })),
   exposedFiles: [],
-  proxies: [],
+  settings: undefined,
   failingWebhooks: [],
   sealGaps: null,
   openPorts: [],

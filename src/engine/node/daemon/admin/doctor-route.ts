@@ -38,6 +38,7 @@ export function doctorRoute(
   longWaits: () => Promise<LongWaits> = async () => ({ waiting: [], backlog: [] }),
   failingWebhooks: () => SentJson<typeof machineSchema>["failingWebhooks"] = () => [],
   start: Pick<StartSettings, "seal" | "presetFiles"> = {},
+  settings: () => SentJson<typeof machineSchema>["settings"] = () => undefined,
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<ProbedPeer[]> | null = null;
@@ -70,7 +71,7 @@ export function doctorRoute(
         isLow: isNearlyFull(space),
       },
       exposedFiles: exposedFiles(node.dir, node),
-      proxies: node.proxies,
+      settings: settings(),
       failingWebhooks: failingWebhooks(),
       sealGaps: sealGapsOf({ ...node, presetFiles: start.presetFiles }, start.seal),
       openPorts: [...CLIENT_PORTS, "console" as const].flatMap((name) => {

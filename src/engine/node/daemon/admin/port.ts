@@ -67,6 +67,7 @@ import { overviewMetrics } from "../../overview/metrics.ts";
 import { findingsRoute, overviewRoute } from "../../overview/route.ts";
 import { answerPage, isPageRequest } from "../../page/files.ts";
 import type { S3Host } from "../../s3/host.ts";
+import { settingsHandlers } from "../../settings/service.ts";
 import { mustBeClearable } from "../../store/recheck.ts";
 import { MemberProber } from "../member-reach.ts";
 import { checkNextStart } from "../next-start.ts";
@@ -239,6 +240,7 @@ export function adminView(parts: DaemonState): AdminView {
         () => longWaits(parts),
         () => parts.requests.failingWebhooks(),
         parts.options.starting?.settings,
+        () => parts.services?.settings.problems(),
       ),
       "GET /waiting": () => listWaiting(parts),
       "GET /overview": ({ request }) => overview(request),
@@ -289,6 +291,7 @@ export function adminView(parts: DaemonState): AdminView {
       ...volumeHandlers((call) => parts.requireServices("volume service").volumes.answer(call)),
       ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }),
       ...backups.handlers,
+      ...settingsHandlers(() => parts.requireServices().settings),
       ...requestHandlers(parts.requests),
       ...authorityHandlers(config.node, parts, () => parts.requireMember().nodeParts),
       ...unfinishedHandlers(() => parts.requireMember().nodeParts),

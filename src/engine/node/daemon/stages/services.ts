@@ -20,6 +20,7 @@ import { EtcdHost } from "../../kv/host.ts";
 import { logKindWatchOf, startLogKindChore } from "../../log/kind-chore.ts";
 import { answerLog } from "../../log/log-routes.ts";
 import { TermDriver } from "../../log/term-driver.ts";
+import { SettingsService } from "../../settings/service.ts";
 import { Volumes } from "../../volume/volumes.ts";
 import { startAuthorityChore } from "../admin/authority-routes.ts";
 import { volumeTokenJudge } from "../admin/volume-tokens.ts";
@@ -50,6 +51,10 @@ export async function openServices(
   // At shutdown, resign after the volumes stop (they need a leader) and before the peer port closes.
   lifecycle.defer(() => lifecycle.isGraceful && toPromise(stepAside(nodeParts)));
   const finalizer = new Finalizer(nodeParts);
+  const live = config.settings;
+  const settings = new SettingsService({ ...nodeParts, node, live, secret: s3.secret, events });
+  lifecycle.defer(() => settings.close());
+  config.stateBackupQuorum = (quorum) => settings.change({ "merge.backupquorum": String(quorum) });
   const compactor = compactorOf(node.dir, member);
   lifecycle.defer(startCompactionChore(compactor, events));
   const etcd = await openEtcd(daemon, member, finalizer, compactor);
@@ -65,7 +70,18 @@ export async function openServices(
   const terms = new TermDriver({ config, disk, log, events, replica, halt });
   lifecycle.defer(() => terms.close());
   const ports = { peer: listener.port, admin: adminPort, log: port };
-  return { ports, listener, etcd, finalizer, volumes, ...upkeep, ...logParts, scrubs, terms };
+  return {
+    ports,
+    listener,
+    etcd,
+    finalizer,
+    settings,
+    volumes,
+    ...upkeep,
+    ...logParts,
+    scrubs,
+    terms,
+  };
 }
 
 async function openEtcd(

@@ -25,7 +25,7 @@ export class ChunkScrubber {
   constructor(deps: S3Deps, repairer: Repairer) {
     this.deps = deps;
     this.repairer = repairer;
-    this.schedule = new ScrubSchedule(deps, "chunks", deps.settings.scrubPeriodMs);
+    this.schedule = new ScrubSchedule(deps, "chunks", () => deps.settings.scrubPeriodMs);
   }
 
   /** Scrubs this node's chunks if a scrub is due, and then runs `afterwards`, which a restart may repeat. */
