@@ -60,6 +60,7 @@ export const QUIET_METRICS = Object.values(METRICS)
 
 export const s3StatusOf = (id: string, changes: object = {}): Json => ({
   ...{ id, url: null, gate: "off", isMaster: id === "a", transfers: 0, down: [] },
+  ...{ away: [], isRefilling: false, lostChunks: 0, suspects: 0, copyCount: 3 },
   ...{ version: 9, buckets: 0, uploads: 0, underReplicated: 0 },
   ...{ isGcHeld: false, auditBacklog: 0, auditWaitsSinceMs: null },
   ...changes,

@@ -18,7 +18,7 @@ async function formatOf({ bench }: Cluster, service: string): Promise<number> {
     "--node",
     `${bench.data}/a`,
   ];
-  return Number((await bench.run(...words)).stdout);
+  return Number.parseInt((await bench.run(...words)).stdout, 16);
 }
 
 test("an upgraded cluster keeps the previous release's formats until the operator confirms, and says so", async () => {

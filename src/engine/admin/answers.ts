@@ -503,15 +503,15 @@ export const s3Status = {
   transfers: uint,
   down: texts,
   /** Those of `down` that have missed a ping, and have not merely refused a write. */
-  away: optional(texts),
+  away: texts,
   /** Whether this node looks for the files that its disks lack. */
-  isRefilling: optional(flag),
+  isRefilling: flag,
   /** The chunks of which this node has found too few intact files. */
-  lostChunks: optional(uint),
+  lostChunks: uint,
   /** The files of this node that readers have reported, and that it has yet to check. */
-  suspects: optional(uint),
+  suspects: uint,
   /** How many copies a chunk without shards should have. */
-  copyCount: optional(uint),
+  copyCount: uint,
   // This field and the counts below are present only if the node is ready.
   version: optional(uint),
   buckets: optional(uint),
