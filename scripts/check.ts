@@ -9,22 +9,26 @@
 import { relative } from "node:path";
 import { parseArgs } from "node:util";
 import { mutants } from "../test/mutants/all.ts";
+import { chosenScenarios, scenarioPaths } from "../test/scenario-paths.ts";
+import { SHORT_SHARE } from "../test/sim/samples.ts";
 import { baseOf, commitOf, pathsChangedSince } from "./check/change.ts";
 import { guardsOf } from "./check/guards.ts";
 import { type Inputs, SourceTree, WHOLE_TREE } from "./check/inputs.ts";
 import { CheckMemory } from "./check/memory.ts";
-import { budgetOf, planFor } from "./check/plan.ts";
+import { planFor, scenarioFoldersFor } from "./check/plan.ts";
 import { CHECKS } from "./tests/checks.ts";
 import { countsText, failuresText, totalOf } from "./tests/report.ts";
 import { runAll } from "./tests/run-all.ts";
 import type { Outcome } from "./tests/run-file.ts";
 import { filesOfTier, kindOf } from "./tests/tiers.ts";
-import { recordedTimes } from "./tests/times.ts";
+import { recordedTimes, slowestFirst } from "./tests/times.ts";
 
 const ROOT = ".";
 const USAGE = "usage: npm run check -- [--plan] [--bail] [--all] [--since COMMIT] [PATH…]";
 /** The CPU seconds that are assumed where none are recorded. */
 const UNRECORDED_SECONDS = { quick: 2, slow: 30 };
+/** A change of these tests runs all their seeds and scenarios. */
+const DRAWS_SAMPLES = /^test\/(sim\/(samples|seed-sample)|scenarios\.long\.test)\.ts$/;
 /** The left-out files that a run names. `--plan` names all. */
 const SHOWN_COUNT = 10;
 
@@ -44,11 +48,15 @@ const recorded = recordedTimes();
 const checkNames = CHECKS.map(([name]) => name);
 const files = filesOfTier("ci");
 const change = { paths, guards: guardsOf(mutants, paths) };
-const fixedSeconds = cpuSecondsOfAll(["build", ...checkNames]);
-const budgetSeconds = budgetOf(fixedSeconds + cpuSecondsOfAll(files)) - fixedSeconds;
 const plan = values.all
   ? { chosen: files, leftOut: [] }
-  : planFor(tree, files, change, { cpuSecondsOf, budgetSeconds });
+  : planFor(tree, files, change, cpuSecondsOf);
+// The tests name these variables, so a pass of a part is not remembered as one of the whole.
+if (!values.all && !paths.some((path) => DRAWS_SAMPLES.test(path))) {
+  const bugNames = new Set(change.guards.map(({ bugName }) => bugName));
+  process.env["SHORT_SAMPLE"] = [...bugNames].sort().join();
+  process.env["SCENARIO_FOLDERS"] = scenarioFoldersFor(paths)?.join() ?? "";
+}
 
 const inputsOf = (job: string): Inputs =>
   checkNames.includes(job) ? WHOLE_TREE : tree.inputsOf(job);
@@ -71,15 +79,12 @@ if (values.plan) sayLeftOut(leftOut.length);
 else await runDue();
 
 async function runDue(): Promise<void> {
-  const wallSecondsOf = (file: string): number => recorded.get(file)?.seconds ?? 0;
   const outcomes =
     due.length === 0
       ? new Map()
       : await runAll({
           tier: "ci",
-          files: values.bail
-            ? dueFiles
-            : dueFiles.toSorted((a, b) => wallSecondsOf(b) - wallSecondsOf(a)),
+          files: values.bail ? dueFiles : slowestFirst(dueFiles, recorded),
           checks: dueChecks,
           isVerbose: false,
           bails: values.bail,
@@ -110,6 +115,8 @@ function sayLeftOut(shownCount: number): void {
     if (leftOut.length > shownCount) say("`npm run check -- --plan` names all of them.");
     say("`npm run check -- --all` runs them, and `npm test -- --tier ci PART` runs some.");
   }
+  if ("SHORT_SAMPLE" in process.env)
+    say("Of the seeds and scenarios, only a part runs. `npm run check -- --all` runs the rest.");
   say("The campaign tier is no part of this check. `.ci/run campaign` runs it.");
 }
 
@@ -132,8 +139,16 @@ function cpuSecondsOf(job: string): number {
   return recorded.get(job)?.cpuSeconds ?? UNRECORDED_SECONDS[isQuick ? "quick" : "slow"];
 }
 
+/** The share of a file's seeds or scenarios that this check runs. */
+function shareOf(job: string): number {
+  if (/^test\/sim\/\w+-seeds\./.test(job)) return "SHORT_SAMPLE" in process.env ? SHORT_SHARE : 1;
+  return job === "test/scenarios.long.test.ts"
+    ? chosenScenarios().length / scenarioPaths().length
+    : 1;
+}
+
 function cpuSecondsOfAll(jobs: readonly string[]): number {
-  return jobs.reduce((sum, job) => sum + cpuSecondsOf(job), 0);
+  return jobs.reduce((sum, job) => sum + shareOf(job) * cpuSecondsOf(job), 0);
 }
 
 function estimateText(jobs: readonly string[]): string {
@@ -141,7 +156,7 @@ function estimateText(jobs: readonly string[]): string {
 }
 
 function lineOf(job: string): string {
-  return `${cpuSecondsOf(job).toFixed(1).padStart(6)} s CPU  ${job}`;
+  return `${cpuSecondsOfAll([job]).toFixed(1).padStart(6)} s CPU  ${job}`;
 }
 
 function say(line: string): void {

@@ -13,7 +13,7 @@ import { CHECKS } from "./tests/checks.ts";
 import { countsText, failuresText, totalOf } from "./tests/report.ts";
 import { runAll } from "./tests/run-all.ts";
 import { filesOfTier, TIER_NAMES } from "./tests/tiers.ts";
-import { costText, recordedTimes, recordTimes, timesOfTier } from "./tests/times.ts";
+import { costText, recordedTimes, recordTimes, slowestFirst, timesOfTier } from "./tests/times.ts";
 
 const { values, positionals } = parseArgs({
   options: {
@@ -31,11 +31,9 @@ if (!TIER_NAMES.includes(tier)) {
   process.exit(2);
 }
 
-const recorded = recordedTimes();
-const secondsOf = (file: string): number => recorded.get(file)?.seconds ?? 0;
-const files = filesOfTier(tier)
-  .filter((file) => positionals.length === 0 || positionals.some((part) => file.includes(part)))
-  .sort((a, b) => secondsOf(b) - secondsOf(a));
+const isNamed = (file: string): boolean =>
+  positionals.length === 0 || positionals.some((part) => file.includes(part));
+const files = slowestFirst(filesOfTier(tier).filter(isNamed), recordedTimes());
 const checks = positionals.length === 0 && tier !== "campaign" ? CHECKS : [];
 const outcomes = await runAll({ tier, files, checks, isVerbose: values.verbose });
 const total = totalOf(outcomes);

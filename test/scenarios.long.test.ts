@@ -12,12 +12,12 @@ import { areas } from "../src/repl/areas.ts";
 import { runPipedScript } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
 import { onlyComputes } from "./only-computes.ts";
-import { scenarioPaths } from "./scenario-paths.ts";
+import { chosenScenarios } from "./scenario-paths.ts";
 
 onlyComputes();
 
 const root = join(import.meta.dir, "..");
-const stories = scenarioPaths();
+const stories = chosenScenarios();
 const isRewriting = process.env["REWRITE"] === "1";
 
 async function throughPipe(text: string): Promise<string> {

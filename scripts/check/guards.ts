@@ -5,6 +5,7 @@ import { changesOf, type Mutant } from "../../test/mutants/mutant.ts";
 import { SAMPLES } from "../../test/sim/samples.ts";
 
 export type Guard = {
+  readonly bugName: string;
   /** The file of tests that catches the bug. */
   readonly file: string;
   /** Whether the very text that the bug edits has changed, and not only its file. */
@@ -17,7 +18,11 @@ export function guardsOf(bugs: readonly Mutant[], changed: readonly string[]): G
   return bugs.flatMap((bug) => {
     const paths = editedPathsOf(bug);
     if (paths !== null && !paths.some((path) => changed.includes(path))) return [];
-    return catchersOf(bug).map((file) => ({ file, isRewritten: paths === null }));
+    return catchersOf(bug).map((file) => ({
+      bugName: bug.name,
+      file,
+      isRewritten: paths === null,
+    }));
   });
 }
 

@@ -1,19 +1,20 @@
 /**
  * Chooses the files that the short check runs. The quick files always run, and so do the slow ones
- * that are written for the changed code. Other slow files that read a changed file follow, the nearest
- * first, for as long as the budget lasts. What is remembered plays no part in the choice.
+ * that are written for the changed code. What is remembered plays no part in the choice.
  */
 import { kindOf } from "../tests/tiers.ts";
 import type { Guard } from "./guards.ts";
 import { isInput, type SourceTree } from "./inputs.ts";
 
-/** The check's share of the ci tier's CPU time. Unlike seconds, it means the same whichever machine recorded the times. */
-const BUDGET_SHARE = 1 / 4;
-/** Two minutes on two cores are never worth saving. */
-const BUDGET_SECONDS_MIN = 240;
-
-export const budgetOf = (tierSeconds: number): number =>
-  Math.max(BUDGET_SECONDS_MIN, BUDGET_SHARE * tierSeconds);
+const HAS_SCENARIOS =
+  /^src\/engine\/(debugger|log|paxos|s3|sim|sync|volume)\/|^fixtures\/scenarios\/(?!cli\/)/;
+/** The folders of `fixtures/scenarios` that belong to each service's code. */
+const SCENARIO_FOLDERS: readonly (readonly [changed: RegExp, folders: readonly string[]])[] = [
+  [/\/log\//, ["log", "merge", "promotion", "witness"]],
+  [/\/(kv|paxos|sync|founding)\//, ["founding", "paxos", "sync"]],
+  [/\/s3\//, ["erasure", "feed", "table"]],
+  [/\/volume\//, ["volume"]],
+];
 
 /** A changed path that matches calls for the test, if the test reads it. */
 export const SUBJECTS: readonly (readonly [changed: RegExp, file: string])[] = [
@@ -32,10 +33,11 @@ export const SUBJECTS: readonly (readonly [changed: RegExp, file: string])[] = [
     /^src\/engine\/(assembly|base|calls|config|host|node|operations|os|paxos|store|sync|wire)\//,
     "test/interop/history.drill.test.ts",
   ],
-  [
-    /^src\/engine\/(debugger|log|paxos|s3|sim|sync|volume)\/|^fixtures\/scenarios\/(?!cli\/)/,
-    "test/scenarios.long.test.ts",
-  ],
+  [HAS_SCENARIOS, "test/scenarios.long.test.ts"],
+  [/^src\/.*\/backup\//, "test/backup/commands.long.test.ts"],
+  [/^src\/.*\/console\//, "test/console/browser.ci.test.ts"],
+  [/^src\/.*\/requests\//, "test/requests/record/cluster.ci.test.ts"],
+  [/^src\/.*\/csi\//, "test/csi/driver.ci.test.ts"],
   [/^test\/mutants\//, "test/mutants/seeds.long.test.ts"],
   [/^test\/mutants\//, "test/mutants/tests.long.test.ts"],
   [/^fixtures\/tours\//, "test/repl/tours.long.test.ts"],
@@ -53,16 +55,15 @@ export type Change = {
 export type Plan = {
   /** The likeliest to fail comes first. */
   readonly chosen: readonly string[];
-  /** These slow files read a changed file, and do not run. */
+  /** These slow files read a changed file, and do not run. The nearest comes first. */
   readonly leftOut: readonly string[];
 };
 
-/** `budgetSeconds` is the CPU time that all files together may take. */
 export function planFor(
   tree: SourceTree,
   files: readonly string[],
   { paths, guards }: Change,
-  { cpuSecondsOf, budgetSeconds }: { cpuSecondsOf(file: string): number; budgetSeconds: number },
+  cpuSecondsOf: (file: string) => number,
 ): Plan {
   const rated = files
     .map((file) => {
@@ -92,17 +93,23 @@ export function planFor(
     .sort((a, b) => b.claim - a.claim || b.nearness - a.nearness || a.seconds - b.seconds);
 
   const chosen = new Set(rated.filter(({ file, claim }) => claim > 0 || kindOf(file) === ""));
-  let spent = [...chosen].reduce((sum, { seconds }) => sum + seconds, 0);
-  for (const each of rated) {
-    if (chosen.has(each) || each.nearness === 0) continue;
-    if (spent + each.seconds > budgetSeconds) continue;
-    chosen.add(each);
-    spent += each.seconds;
-  }
   return {
     chosen: rated.filter((each) => chosen.has(each)).map(({ file }) => file),
     leftOut: rated.filter((each) => each.isAffected && !chosen.has(each)).map(({ file }) => file),
   };
+}
+
+/** The folders of scenarios that a change calls for. Null stands for all, since the code of no one service has changed. */
+export function scenarioFoldersFor(paths: readonly string[]): string[] | null {
+  const folders = paths.filter((path) => HAS_SCENARIOS.test(path)).map(foldersOf);
+  if (folders.length === 0 || folders.some((each) => each.length === 0)) return null;
+  return [...new Set(folders.flat())].sort();
+}
+
+function foldersOf(path: string): readonly string[] {
+  const own = /^fixtures\/scenarios\/(\w+)\//.exec(path)?.[1];
+  if (own !== undefined) return [own];
+  return SCENARIO_FOLDERS.flatMap(([changed, folders]) => (changed.test(path) ? folders : []));
 }
 
 function sharedWordCount(one: string, other: string): number {

@@ -49,3 +49,10 @@ function linesOf(times: Times): string[] {
     .sort(([, a], [, b]) => b.cpuSeconds - a.cpuSeconds)
     .map(([file, { seconds, cpuSeconds }]) => `${column(seconds)} ${column(cpuSeconds)} ${file}\n`);
 }
+
+/** Sorts files by their recorded time. A slow file without one may take minutes, so it must not start last. */
+export function slowestFirst(files: readonly string[], recorded: Times): string[] {
+  const secondsOf = (file: string): number =>
+    recorded.get(file)?.seconds ?? (kindOf(file) === "" ? 0 : Number.MAX_SAFE_INTEGER);
+  return files.toSorted((a, b) => secondsOf(b) - secondsOf(a));
+}

@@ -8,12 +8,13 @@ import { folderWith } from "./toy-tree.ts";
 const CHECK = join(import.meta.dir, "../../scripts/check.ts");
 const HEAD = 'import { expect, test } from "bun:test";\n';
 const TOOLS = [...new Set(CHECKS.map(([, program = ""]) => program))];
+// The change of `sum.ts` calls for the slow file of scenarios, by a row of `SUBJECTS`.
 const FILES = {
   ".gitignore": "node_modules\ndist\n",
   "scripts/build-binary/build.ts": "",
-  "src/sum.ts": "export const sum = 2;",
+  "src/engine/log/sum.ts": "export const sum = 2;",
   "src/other.ts": "",
-  "test/sum.long.test.ts": `${HEAD}import { sum } from "../src/sum.ts"; test("a", () => expect(sum).toBe(2));`,
+  "test/scenarios.long.test.ts": `${HEAD}import { sum } from "../src/engine/log/sum.ts"; test("a", () => expect(sum).toBe(2));`,
   "test/far.long.test.ts": `${HEAD}test("b", () => expect(Bun.file("dist/broken").size).toBe(0));`,
   "test/quick.test.ts": `${HEAD}test("c", () => {});`,
   ...Object.fromEntries(TOOLS.map((tool) => [tool, "#!/bin/sh\n"])),
@@ -44,14 +45,14 @@ withGit(
   "a pass is remembered until an input changes, and a failure never is (needs git)",
   async () => {
     await using repo = await repository();
-    await repo.write("src/sum.ts", "export const sum = 1 + 1;");
-    expect(await repo.check()).toMatchObject({ status: 0, ran: ["quick", "sum"] });
+    await repo.write("src/engine/log/sum.ts", "export const sum = 1 + 1;");
+    expect(await repo.check()).toMatchObject({ status: 0, ran: ["quick", "scenarios"] });
     expect(await repo.check()).toMatchObject({ status: 0, ran: [] });
     await repo.write("src/other.ts", "export {};");
     expect(await repo.check()).toMatchObject({ status: 0, ran: [] });
-    await repo.write("src/sum.ts", "export const sum = 3;");
-    expect(await repo.check()).toMatchObject({ status: 1, ran: ["sum"] });
-    expect(await repo.check("--bail")).toMatchObject({ status: 1, ran: ["sum"] });
+    await repo.write("src/engine/log/sum.ts", "export const sum = 3;");
+    expect(await repo.check()).toMatchObject({ status: 1, ran: ["scenarios"] });
+    expect(await repo.check("--bail")).toMatchObject({ status: 1, ran: ["scenarios"] });
   },
 );
 
@@ -61,10 +62,10 @@ withGit.each(["main", "topic"])(
     await using repo = await repository();
     if (branch === "main") await repo.check();
     else await repo.git("switch", "-c", branch);
-    await repo.write("src/sum.ts", "export const sum = 3;");
+    await repo.write("src/engine/log/sum.ts", "export const sum = 3;");
     await repo.git("commit", "-am", "second");
     expect((await repo.check()).status).toBe(1);
-    expect(await repo.check()).toMatchObject({ status: 1, ran: ["sum"] });
+    expect(await repo.check()).toMatchObject({ status: 1, ran: ["scenarios"] });
   },
 );
 
@@ -75,7 +76,7 @@ withGit("it says what it left out, and --all runs that (needs git)", async () =>
   expect(planned).toMatchObject({ status: 0, ran: [] });
   expect(planned.printed).toMatch(/^run .* test\/quick\.test\.ts$/m);
   expect((await repo.check()).printed).toMatch(/^left .* test\/far\.long\.test\.ts\n.*--all/m);
-  expect((await repo.check("--all")).ran).toEqual(["far", "sum"]);
+  expect((await repo.check("--all")).ran).toEqual(["far", "scenarios"]);
   expect((await repo.check()).printed).not.toContain("Left out");
 });
 

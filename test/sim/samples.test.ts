@@ -24,3 +24,9 @@ test("the sample has every seed that is recorded to catch a deliberate bug", () 
   });
   expect(missed).toEqual([]);
 });
+
+test("the short check runs a fifth of the seeds, and those that catch the bugs of its change", () => {
+  const [name, { seed }] = [...recordedSeeds()].find(([, each]) => each.seed > 2)!;
+  const area = mutants.find((bug) => bug.name === name)?.area ?? "";
+  expect(sampleOf(area, 10, [name])).toEqual([seed, 1, 2]);
+});

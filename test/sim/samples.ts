@@ -16,11 +16,21 @@ export const SAMPLES = {
 
 export type SeedGroup = keyof typeof SAMPLES;
 
-/** The seeds that are recorded to catch a deliberate bug, since they reach rare states, and then the first `count`. */
-export function sampleOf(area: string, count: number): number[] {
+/** The share of each sample that the short check runs. */
+export const SHORT_SHARE = 1 / 5;
+/** The short check sets this variable to the names of the deliberate bugs in the changed files. */
+export const SHORT_BUG_NAMES: readonly string[] | undefined =
+  process.env["SHORT_SAMPLE"]?.split(",");
+
+/**
+ * The seeds that are recorded to catch a deliberate bug, since they reach rare states, and then the first
+ * `count`. With `shortBugNames`, only the seeds of those bugs count, and a share of the others.
+ */
+export function sampleOf(area: string, count: number, shortBugNames?: readonly string[]): number[] {
   const recorded = recordedSeeds();
   const catching = mutants
-    .filter((bug) => bug.area === area)
+    .filter((bug) => bug.area === area && (shortBugNames?.includes(bug.name) ?? true))
     .flatMap(({ name }) => recorded.get(name)?.seed ?? []);
-  return [...new Set([...catching, ...Array.from({ length: count }, (_, at) => at + 1)])];
+  const length = shortBugNames === undefined ? count : Math.ceil(SHORT_SHARE * count);
+  return [...new Set([...catching, ...Array.from({ length }, (_, at) => at + 1)])];
 }
