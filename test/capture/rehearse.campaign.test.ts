@@ -25,7 +25,7 @@ test("the only gateway must keep running, and the only mirror is lost with its u
   await cluster.stopUp();
   for (const id of ["a", "c"]) {
     const config = cluster.path(id, "config.toml");
-    writeFileSync(config, readFileSync(config, "utf8").replace(/^s3 = .*\n/m, ""));
+    writeFileSync(config, readFileSync(config, "utf8").replaceAll(/^(s3|console) = .*\n/gm, ""));
   }
   await cluster.startAll();
   expect((await captured())("crash b")).toMatch(/^s3 +stays down.* none$/m);

@@ -16,7 +16,7 @@ test("refusals on every port and changes of rights are in the node's log, and no
   await live.stopUp();
   const { admin, log, s3, etcd, peer, console: page } = live.node("a");
   const path = live.path("a", "config.toml");
-  const added = `adminToken = "${ADMIN}"\nlogToken = "${LOG}"\nconsole = "${new URL(page).host}"`;
+  const added = `adminToken = "${ADMIN}"\nlogToken = "${LOG}"`;
   writeFileSync(path, readFileSync(path, "utf8").replace("[listen]", `[listen]\n${added}`), {
     mode: 0o600,
   });

@@ -64,8 +64,6 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
     expect((await sh(`set -e; ${CERTIFY}`)).status).toBe(0);
     const tls = `cert = "tls.crt"\nkey = "tls.key"\nca = "../ca.crt"\nclientCa = "../ca.crt"`;
     cluster.runsMerge = true;
-    const port = new URL(cluster.node("a").console).host;
-    edit(cluster, "a", (text) => text.replace("[listen]", `[listen]\nconsole = "${port}"`));
     for (const id of cluster.ids) {
       edit(cluster, id, (text) => `${text}\n[tls]\n${tls}\n`);
       cluster.launch(id);

@@ -42,7 +42,9 @@ test("up: the ready line, a second up, a killed node, a manual start, a stop, an
     expect(node.admin).toMatch(/^http:\/\/127\.0\.0\.1:\d+$/);
     expect(node.log).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/log$/);
     expect(await (await fetch(`${node.console}/about`)).json()).toMatchObject({ s3: node.s3 });
-    expect(await Bun.file(join(node.dir, "config.toml")).text()).not.toContain("console");
+    expect(await Bun.file(join(node.dir, "config.toml")).text()).toContain(
+      `console = "${new URL(node.console).host}"`,
+    );
     expect(await healthOf(node)).toBe(200);
     expect(await (await fetch(`${node.log}/checkpoint`)).text()).toStartWith(
       `${ready.log.origin}\n0\n`,

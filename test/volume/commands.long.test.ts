@@ -156,7 +156,7 @@ test("txns, verify and resync while a mirror is away", async () => {
 test("`cairn up` gives NBD ports to nodes that were configured before there were any", async () => {
   await cluster.stop(...cluster.ids);
   for (const path of cluster.ids.map((id) => cluster.path(id, "config.toml")))
-    writeFileSync(path, readFileSync(path, "utf8").replaceAll(/^(nbd|s3) = .*\n/gm, ""));
+    writeFileSync(path, readFileSync(path, "utf8").replaceAll(/^(nbd|s3|console) = .*\n/gm, ""));
   const { ready } = await cluster.bench.up("--no-merge");
   expect(ready.nodes.map(({ id, nbd }) => [id, `${nbd}/`])).toEqual(
     cluster.ids.map((id) => [id, cluster.uri(id)]),

@@ -2,7 +2,8 @@
  * `cairn node run`: runs a node in the foreground, from its directory or from settings.
  */
 
-import { resolve } from "node:path";
+import { existsSync } from "node:fs";
+import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { startOptions } from "../../engine/config/settings/start-options.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
@@ -57,7 +58,7 @@ export const nodeRun = command({
   finishesUnread: true,
   summary: "Run a node in the foreground",
   details:
-    "With --single, or with --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nA new cluster with --peers gets --tls auto, and a log token, so that only the admin token adds entries. `--tls off` and `--log-token-file=` leave those out. A node that joins takes what its cluster has.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN, CAIRN_LOG_TOKEN, CAIRN_SEAL_KEY, CAIRN_S3_SECRET_KEY and CAIRN_S3_IDENTITIES take the values themselves. Settings are written into config.toml, and stay there until an empty option removes them. An empty variable does that too, except to tokens, TLS, the seal key and --listen.",
+    "With --single, or with --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nA new cluster with --peers gets --tls auto, and a log token, so that only the admin token adds entries. `--tls off` and `--log-token-file=` leave those out. A node that joins takes what its cluster has.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN, CAIRN_LOG_TOKEN, CAIRN_SEAL_KEY, CAIRN_S3_SECRET_KEY and CAIRN_S3_IDENTITIES take the values themselves. Settings are written into config.toml, and stay there until an empty option removes them. A start that fails leaves them as they were. An empty variable does that too, except to tokens, TLS, the seal key and --listen.",
   args: [],
   options: runOptions,
   errors: [
@@ -88,9 +89,12 @@ export async function runNode(
   translate?: () => Promise<MinioTranslation>,
 ): Promise<void> {
   widenThreadPool();
-  const { loadNode } = await import("../../engine/config/config.ts");
+  const { CONFIG_FILE, loadNode } = await import("../../engine/config/config.ts");
   const { ALL_TOKEN_NAMES } = await import("../../engine/config/security-config.ts");
   const { startWithAutoRepair } = await import("../../engine/node/daemon/restarts.ts");
+  const { mustBeFreePorts, restoreSettings, saveSettings } = await import(
+    "../../engine/node/directory/failed-start.ts"
+  );
   const { EventLog } = await import("../../engine/node/events/event-log.ts");
   const { consoleAddress } = await import("../../engine/node/join/listen.ts");
   const { watchPeers } = await import("../../engine/node/join/start.ts");
@@ -119,9 +123,14 @@ export async function runNode(
       events.warn(warning, {});
     if (process.env["CAIRN_S3_SECRET_KEY"] && presets?.key == null)
       events.warn("CAIRN_S3_SECRET_KEY makes no key without CAIRN_S3_ACCESS_KEY", {});
+    const isNew = !existsSync(join(given.dir, CONFIG_FILE));
+    if (isNew) mustBeFreePorts(Object.values(given.ports ?? {}));
+    // A directory that cannot be read yet, as when it is sealed with another key, is reported below.
+    const saved = isNew ? null : await saveSettings(given.dir).catch(() => null);
     const prepared = await prepareFromOptions(ctx.options, given, events, signal);
     if (prepared === null) return;
     const { node, settings } = prepared;
+    const started = await saveSettings(node.dir);
     secrets.push(...ALL_TOKEN_NAMES.map((name) => node[name]));
     let announced: Promise<void> | undefined;
     const notify = (ready: ReadyLine): Promise<void> => {
@@ -145,9 +154,12 @@ export async function runNode(
       logLine: events.logLine,
       events,
       onWait: (ready) => void notify(ready).catch(() => {}),
-    }).catch((error: unknown) => {
-      if (announced === undefined || !signal.aborted) throw error;
-      return null; // the node was stopped while it waited for the others
+    }).catch(async (error: unknown) => {
+      // The node was stopped while it waited for the others.
+      if (announced !== undefined && signal.aborted) return null;
+      if (saved !== null && (await restoreSettings(saved, started).catch(() => false)))
+        events.warn("the start has failed, so config.toml keeps its earlier settings", {});
+      throw error;
     });
     if (daemon === null) return;
     const { id, pid, admin } = daemon.ready;

@@ -16,7 +16,7 @@ export const serverCommand = command({
   finishesUnread: true,
   summary: "Run a single node from MinIO's command line and variables",
   details:
-    "Needs MINIO_ROOT_USER and MINIO_ROOT_PASSWORD. Only S3 and the console listen beyond loopback. docs/reference/server.md lists the other variables.",
+    "Needs MINIO_ROOT_USER and MINIO_ROOT_PASSWORD. Only S3, the console and websites listen beyond loopback. docs/reference/server.md lists the other variables.",
   args: [
     {
       name: "dir",
@@ -40,6 +40,8 @@ export const serverCommand = command({
       value: "DIR",
       description: "MinIO's folder, in which a certificate is refused",
     },
+    settingOption("website-port"),
+    settingOption("website-domain"),
     settingOption("tls"),
     settingOption("tls-names"),
     { name: "quiet", type: "flag", description: "log only warnings and errors" },

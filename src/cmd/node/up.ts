@@ -15,6 +15,7 @@ import { originSchema } from "../../engine/config/settings/schemas.ts";
 import { settingOption } from "../../engine/config/settings/start-options.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import type { NewClusterSpec } from "../../engine/node/directory/cluster-folder.ts";
+import type { ClusterProcesses } from "../../engine/node/up/cluster-processes.ts";
 import { formatUpLine } from "../../engine/node/up/node-lines.ts";
 import { makeFolder, resolveDirOption } from "../../engine/os/make-folder.ts";
 import { startCommand } from "../../engine/os/start-command.ts";
@@ -108,6 +109,11 @@ export const upCommand = command({
       type: PROCESS_LAYOUTS,
       description: "the merge loop's process layout in a new cluster: sets merge.processes",
     },
+    {
+      ...settingOption("website-port"),
+      description: "serve websites: the first node on this port, and each other node on the next",
+    },
+    settingOption("website-domain"),
     settingOption("local-users"),
     settingOption("log-origin"),
     settingOption("log-kind"),
@@ -162,19 +168,17 @@ export const upCommand = command({
     const cluster = await openCluster(dir, ctx.options);
     const { addServicePorts } = await import("../../engine/node/directory/service-ports.ts");
     await addServicePorts(cluster, logLine);
-    const { consolePorts } = await import("../../engine/node/up/console-ports.ts");
     const s3 = await rootKeyOf(cluster);
     const processes = new ClusterProcesses(cluster, {
       merge: !ctx.options["no-merge"],
       paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
       restart: ctx.options.restart,
-      localUsers: ctx.options["local-users"],
-      consolePorts: await consolePorts(cluster),
+      nodeOptions: await nodeOptionsOf(cluster, ctx.options),
       log,
       logLine: ctx.logLine,
     });
     closers.defer(() => processes.stop());
-    const nodes = await Promise.race([processes.start(), stopRequested]);
+    const nodes = await Promise.race([startOrRestore(cluster, processes), stopRequested]);
     if (nodes === null) return; // a stop was requested before the cluster was ready
     if ((await Promise.race([createFirstVolumes(dir, volumes, logLine), stopRequested])) === null)
       return;
@@ -203,6 +207,42 @@ export const upCommand = command({
     await stopRequested;
   },
 });
+
+type NodeOptions = Readonly<
+  Record<"website-port" | "website-domain" | "local-users", string | undefined>
+>;
+
+/** An empty variable closes the websites' port, as it does for `node run`. */
+const websitePortIn = (options: NodeOptions): string | undefined =>
+  options["website-port"] ?? process.env["CAIRN_WEBSITE_PORT"];
+
+/** The options with which each node is started, and which it writes into its settings. */
+async function nodeOptionsOf(cluster: Cluster, options: NodeOptions): Promise<string[][]> {
+  const { portOptionsOf, websitePortsOf } = await import("../../engine/node/up/ports.ts");
+  const common = (["website-domain", "local-users"] as const).flatMap((name) =>
+    options[name] === undefined ? [] : `--${name}=${options[name]}`,
+  );
+  const websitePorts = websitePortsOf(websitePortIn(options), cluster.nodes.length);
+  return (await portOptionsOf(cluster, websitePorts)).map((own) => [...own, ...common]);
+}
+
+/** Starts the nodes. If one of them fails, the others give up their new settings too. */
+async function startOrRestore(
+  { nodes }: Cluster,
+  processes: ClusterProcesses,
+): Promise<readonly ReadyLine[]> {
+  const { restoreSettings, saveSettings } = await import(
+    "../../engine/node/directory/failed-start.ts"
+  );
+  const saved = await Promise.all(nodes.map(({ dir }) => saveSettings(dir)));
+  try {
+    return await processes.start();
+  } catch (error) {
+    // The failure of the start is the one to report.
+    await Promise.allSettled(saved.map((each) => restoreSettings(each)));
+    throw error;
+  }
+}
 
 type S3Access = { readonly accessKey: string; readonly secretKey: string; readonly region: string };
 
@@ -285,7 +325,10 @@ async function dataFolder({
       `--data ${dir} holds a restore that has not finished: run \`cairn backup restore\` again`,
     );
   // Validate first, so that a refusal leaves no directory behind.
-  if ((await readCluster(dir)) === null) await draftOf(options);
+  if ((await readCluster(dir)) === null) {
+    const { websitePortsOf } = await import("../../engine/node/up/ports.ts");
+    websitePortsOf(websitePortIn(options), (await draftOf(options)).nodeCount);
+  }
   await makeFolder("--data", dir);
   return dir;
 }
@@ -312,7 +355,7 @@ type Settings = Readonly<Record<"backupquorum" | "storagequorum", number | undef
   readonly "log-origin": string | undefined;
   readonly "log-kind": string | undefined;
 };
-type ClusterOptions = Settings & { readonly nodes: number | undefined };
+type ClusterOptions = Settings & NodeOptions & { readonly nodes: number | undefined };
 
 async function openCluster(dir: string, options: ClusterOptions): Promise<Cluster> {
   const { createCluster } = await import("../../engine/node/directory/cluster-folder.ts");

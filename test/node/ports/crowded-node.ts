@@ -51,7 +51,7 @@ export class CrowdedNode implements AsyncDisposable {
     await live.open(["--nodes", "1"]);
     await live.stopUp();
     const config = live.path(0, "config.toml");
-    const listen = `[listen]\nconsole = "${this.urlOf("console").host}"\nadminToken = "${TOKEN}"`;
+    const listen = `[listen]\nadminToken = "${TOKEN}"`;
     const settings = readFileSync(config, "utf8").replace("[listen]", listen);
     writeFileSync(config, tls === "auto" ? `${settings}\n[tls]\nauto = true\n` : settings);
     live.runsMerge = true;

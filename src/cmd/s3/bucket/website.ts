@@ -58,7 +58,7 @@ async function findingsOf(client: S3Client, bucket: string, website: Website): P
   }
   if (whole?.website?.urls.length === 0)
     notes.push(
-      "this node has no website port; start each node with --website-port 7108, or set listen.website",
+      "this node has no website port; add --website-port 7108 to the command that starts it, on each machine",
     );
   return { addresses: whole?.website, notes };
 }

@@ -104,7 +104,8 @@ function SiteFacts({ bucket, website }: { bucket: string; website: Website }): J
       {extent === "some" && <p class="note">Pages outside the public places get 403.</p>}
       {place?.website?.urls.length === 0 && (
         <p class="note warn">
-          This node has no website port. Start each node with <code>--website-port 7108</code>.
+          This node has no website port. Add <code>--website-port 7108</code> to the command that
+          starts it, on each machine.
         </p>
       )}
     </>

@@ -194,11 +194,10 @@ function portRange(): PortRange {
 export async function findFreePorts(
   count: number,
   taken: readonly number[] = [],
-  fraction = Math.random(),
 ): Promise<number[]> {
   const range = portRange();
   const blocks = Math.floor((range.last - range.first + 1) / count);
-  const drawn = Math.floor(fraction * blocks);
+  const drawn = Math.floor(Math.random() * blocks);
   for (let tries = 0; tries < Math.min(blocks, PORT_TRIES); tries++) {
     const first = range.first + count * ((drawn + tries) % blocks);
     const ports = Array.from({ length: count }, (_, at) => first + at);

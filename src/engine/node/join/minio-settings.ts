@@ -33,7 +33,9 @@ export type MinioTranslation = {
   readonly warnings: readonly string[];
 };
 
-type TlsOptions = { readonly [name in "tls" | "tls-names"]?: string | undefined };
+/** The options that `cairn server` shares with `node run`. */
+const SHARED_OPTIONS = ["tls", "tls-names", "website-port", "website-domain"] as const;
+type SharedOptions = { readonly [name in (typeof SHARED_OPTIONS)[number]]?: string | undefined };
 
 const S3_PORT = 9_000;
 const KNOWN =
@@ -82,7 +84,7 @@ function refuse(why: string): never {
 /** Translates a MinIO command line and environment into Cairn's options. Throws BAD_OPTION. */
 export async function translateMinio(
   drives: readonly string[],
-  options: Options & TlsOptions & Flags,
+  options: Options & SharedOptions & Flags,
   variables: Variables,
 ): Promise<MinioTranslation> {
   const env = withoutAbsentFiles(variables);
@@ -115,7 +117,7 @@ export async function translateMinio(
   const origins = checked("MINIO_API_CORS_ALLOW_ORIGIN", "one * per origin", /^(?!.*\*[^,]*\*)/);
   const words = ["node", "run", "--single", `--dir=${dir}`, ...listenWords(options, env)];
   words.push(`--s3-domain=${domain?.toLowerCase() ?? ""}`);
-  for (const name of ["tls", "tls-names"] as const)
+  for (const name of SHARED_OPTIONS)
     if (options[name] !== undefined) words.push(`--${name}=${options[name]}`);
   if (options.quiet) words.push("--log-level=warn");
   const [sealKeyVariable, ...others] = SEAL_VARIABLES.filter((name) => env[name]);

@@ -1,8 +1,17 @@
 /**
  * What a node's settings say about the host names of websites.
  */
-import type { NodeConfig } from "../../config/config.ts";
+import type { NodeConfig, NodeSettings } from "../../config/config.ts";
 import type { SiteNames } from "../../s3/api/website/hosts.ts";
+
+/**
+ * Clients refuse a wildcard directly above one label, such as `*.localhost`. Returns the longer domain
+ * that the node's own certificate covers in that case, and otherwise null.
+ */
+export function certifiedDomainOf({ s3, tls, websitePlain }: NodeSettings): string | null {
+  const isNeeded = tls?.auto != null && !websitePlain && !s3.websiteDomain.includes(".");
+  return isNeeded ? `sites.${s3.websiteDomain}` : null;
+}
 
 export function siteNamesOf(node: NodeConfig): SiteNames {
   const { s3, listen } = node;
@@ -14,6 +23,9 @@ export function siteNamesOf(node: NodeConfig): SiteNames {
   return {
     get domain() {
       return s3.websiteDomain;
+    },
+    get certifiedDomain() {
+      return certifiedDomainOf(node);
     },
     get s3Domain() {
       return s3.domain;

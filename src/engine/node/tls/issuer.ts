@@ -23,12 +23,15 @@ import {
 import { isWildcard } from "../../os/endpoint.ts";
 import { random } from "../../os/random.ts";
 import { readText } from "../../os/read-whole.ts";
+import { certifiedDomainOf } from "../s3/site-names.ts";
 
 /** A machine with many containers has many addresses, and the first ones are its own. */
 const ADDRESSES_COUNT_MAX = 32;
 
 /** The names by which a node may be reached: those of its settings, and those of its machine. */
-function namesOf({ self, s3, listen }: NodeSettings, auto: AutoTls): string[] {
+function namesOf(node: NodeSettings, auto: AutoTls): string[] {
+  const { self, s3, listen } = node;
+  const siteDomains = [s3.websiteDomain, certifiedDomainOf(node) ?? []].flat();
   const addresses = Object.values(networkInterfaces())
     .flatMap((each) => each ?? [])
     .filter(({ address }) => !address.startsWith("fe80:"))
@@ -38,7 +41,7 @@ function namesOf({ self, s3, listen }: NodeSettings, auto: AutoTls): string[] {
     ...[self.admin, self.log, self.peer, ...bound].flatMap((at) => at?.host ?? []),
     ...auto.names,
     ...(s3.domain === null ? [] : [s3.domain, `*.${s3.domain}`]),
-    ...(listen.website === null ? [] : [`*.${s3.websiteDomain}`]),
+    ...(listen.website === null ? [] : siteDomains.map((domain) => `*.${domain}`)),
     ...[hostname(), "localhost", "127.0.0.1", "::1"],
     ...addresses.map(({ address }) => address),
   ];

@@ -24,7 +24,6 @@ import { startCommand } from "../../os/start-command.ts";
 import type { ReadyLine } from "../daemon/start.ts";
 import { streamTextLines } from "../log/step-process.ts";
 import { makeFirstHead, runStep } from "../log/steps.ts";
-import { CONSOLE_VARIABLE } from "./console-ports.ts";
 import { formatNodeLine, formatUpLine, nodeLogArgs, type UpLogOptions } from "./node-lines.ts";
 
 /** The timeout for a silent node at startup. A node opens within a second, or reports progress on a large store. */
@@ -50,10 +49,8 @@ export type LocalClusterOptions = {
   readonly isUnsealed?: boolean;
   readonly paranoidBytesMax?: number | undefined;
   readonly restart: boolean;
-  /** The value for each node's `--local-users`. */
-  readonly localUsers?: string | undefined;
-  /** The console port of each node, in the order of the nodes. */
-  readonly consolePorts?: readonly number[];
+  /** Further options of each node, in the order of the nodes. */
+  readonly nodeOptions?: readonly (readonly string[])[];
   readonly log: UpLogOptions;
   /** Prints one log line. */
   readonly logLine: (text: string) => void;
@@ -167,13 +164,12 @@ export class ClusterProcesses {
     if (this.options.isUnsealed === true) words.push("--seal-key-file=", "--seal-key-command=");
     if (this.options.paranoidBytesMax !== undefined)
       words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
-    if (this.options.localUsers !== undefined)
-      words.push(`--local-users=${this.options.localUsers}`);
+    words.push(...(this.options.nodeOptions?.[this.cluster.nodes.indexOf(node)] ?? []));
     const child: Child = Bun.spawn(selfCommand(...words), {
       stdin: "pipe",
       stdout: "pipe",
       stderr: "pipe",
-      env: { ...daemonEnvironment(), [CONSOLE_VARIABLE]: this.consolePortOf(node) },
+      env: daemonEnvironment(),
     });
     this.children.add(child);
     void child.exited.then(() => this.children.delete(child));
@@ -190,10 +186,6 @@ export class ClusterProcesses {
     this.watchers.push(this.watch(node, child, reported, delayMs));
   }
 
-  private consolePortOf(node: ClusterNode): string {
-    return String(this.options.consolePorts?.[this.cluster.nodes.indexOf(node)] ?? "");
-  }
-
   private async watch(
     node: ClusterNode,
     child: Child,
@@ -208,10 +200,9 @@ export class ClusterProcesses {
     // A node ends without an error or a signal only when it was removed from the cluster.
     if (this.isStopping || child.exitCode === 0) return;
     let waitMs = performance.now() - startedMs > HEALTHY_MS ? RESTART_FIRST_MS : delayMs;
-    const port = this.consolePortOf(node);
     const next = this.options.restart
       ? `restarting it in ${waitMs} ms`
-      : `start it again with: ${port && `${CONSOLE_VARIABLE}=${port} `}${startCommand(node.dir)}`;
+      : `start it again with: ${startCommand(node.dir)}`;
     this.warn(`node ${node.id} ended with ${child.exitCode ?? child.signalCode}; ${next}`);
     while (this.options.restart && !this.isStopping) {
       await Promise.race([Bun.sleep(waitMs), this.stopped.promise]);

@@ -14,7 +14,6 @@ import { claimedDiskOf } from "../../join/deps.ts";
 import { Lanes } from "../../lane/lanes.ts";
 import type { LaneKind } from "../../lane/protocol.ts";
 import { rejectDuplicateNode } from "../../replica/twin.ts";
-import { upConsoleAddress } from "../../up/console-ports.ts";
 import { adminHandler } from "../admin/port.ts";
 import { withRelay } from "../admin/relay-route.ts";
 import type { OpenLanes } from "../opened.ts";
@@ -67,7 +66,7 @@ export async function openPorts(daemon: DaemonState): Promise<OpenPorts> {
   };
   lifecycle.defer(() => s3.close());
   await s3.listen(lanes.chunks);
-  const consoleAt = node.listen.console ?? options.console ?? upConsoleAddress();
+  const consoleAt = node.listen.console ?? options.console ?? null;
   if (consoleAt !== null) s3.listenConsole(consoleAt, clients.consoleEntrance(), answerAdmin);
   if (node.listen.website !== null)
     s3.listenWebsite(node.listen.website, clients.websiteEntrance());

@@ -8,6 +8,8 @@ import { claimantOf, claimedHosts, type Website } from "../../metadata/website.t
 export type SiteNames = {
   /** Each site is also `BUCKET.domain`. */
   readonly domain: string;
+  /** A second such domain below the first, by which sites are shown, or null. */
+  readonly certifiedDomain: string | null;
   /** The domain of S3's virtual-host requests. */
   readonly s3Domain: string | null;
   /** The names of the members, and of S3's public address. */
@@ -18,6 +20,7 @@ export type SiteNames = {
 
 export const DEFAULT_SITE_NAMES: SiteNames = {
   domain: "localhost",
+  certifiedDomain: null,
   s3Domain: null,
   serviceHosts: () => [],
   urlOf: () => null,
@@ -41,8 +44,10 @@ export function isServiceHost(host: string, names: SiteNames): boolean {
 }
 
 /** The bucket that a host below the sites' domain names, or null for any other host. */
-export const bucketInHost = (host: string, { domain }: SiteNames): string | null =>
-  isBelow(host, domain) ? host.slice(0, -domain.length - 1) : null;
+export function bucketInHost(host: string, { domain, certifiedDomain }: SiteNames): string | null {
+  const found = [certifiedDomain ?? domain, domain].find((each) => isBelow(host, each));
+  return found === undefined ? null : host.slice(0, -found.length - 1);
+}
 
 /**
  * The name of the bucket that a host leads to, or null. The node's settings go before a claim, which may
@@ -60,6 +65,9 @@ export const hostsOfSite = (
   website: Website,
   names: SiteNames,
 ): string[] =>
-  [...new Set([...claimedHosts(bucket, website), `${bucket}.${names.domain}`])].filter(
-    (host) => bucketOfHost(rows, host, names) === bucket,
-  );
+  [
+    ...new Set([
+      ...claimedHosts(bucket, website),
+      `${bucket}.${names.certifiedDomain ?? names.domain}`,
+    ]),
+  ].filter((host) => bucketOfHost(rows, host, names) === bucket);
