@@ -135,6 +135,10 @@ backup:
   secretName: ""
   # An existing claim to mount at /backups.
   claimName: ""
+  # Runs `backup drill` on each new backup, before the prune. Its pod needs room for all the data.
+  drill: false
+  # An existing claim for that, in place of the machine's own disk.
+  drillClaimName: ""
   keep: { daily: 14, weekly: 0, monthly: 6 }
   resources:
     requests: { cpu: 250m, memory: 512Mi }
@@ -144,6 +148,8 @@ restore:
   enabled: false
   # Its number, or 0 for the newest.
   backup: 0
+  # Makes a trial, even if the old cluster does not answer here.
+  trial: false
 
 monitoring:
   # These two need the Prometheus Operator.

@@ -383,23 +383,15 @@ test("kill -9 at 4 random moments of create and prune leaves every finished back
   await must(restored, "s3", "scrub");
 });
 
-test("a trial is refused by the repository of its cluster, whose last backup outlasts a prune", async () => {
+test("the last backup of an earlier cluster outlasts a prune", async () => {
   const to = copyOf("real");
-  /** Adds a backup that is of another cluster with the same log. */
-  const addOne = async (host: string): Promise<void> => {
+  {
     const target = await openBackupTarget({ timeoutMs: 60_000, logLine() {} }, repositoryIn(to));
     await using repository = await openRepository(target, "create", async () => PASSPHRASE);
-    const first = await repository.manifest(1);
-    const config = first.config.replaceAll("127.0.0.1", host);
-    await repository.commit({ ...first, cluster: "ab".repeat(32), config });
-  };
-  await addOne("alpha");
-  const files = filesIn(path("real"));
-  expect(await failure("create", to)).toMatch(/^2 BAD_OPTION: .* is a trial restore of it/);
-  expect(filesIn(path("real"))).toEqual(files);
-  await addOne("127.0.0.1");
+    await repository.commit({ ...(await repository.manifest(1)), cluster: "ab".repeat(32) });
+  }
   await create(live, to);
   const prune = (...words: string[]) => backupJson(["prune", to, "--keep=1", "--yes", ...words]);
-  expect(await prune()).toMatchObject({ kept: [3, 4] });
-  expect(await prune("--drop", "cluster:abababab")).toMatchObject({ kept: [4] });
+  expect(await prune()).toMatchObject({ kept: [2, 3] });
+  expect(await prune("--drop", "cluster:abababab")).toMatchObject({ kept: [3] });
 });

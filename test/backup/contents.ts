@@ -1,5 +1,6 @@
 /** Fills a cluster with every kind of data, and reads all of it back as its clients would. */
 import type { S3 } from "@aws-sdk/client-s3";
+import { ALL_RIGHTS } from "../../src/engine/s3/policy/keys.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { md5, randomBytes, sdkAt } from "../s3/cluster.ts";
@@ -224,6 +225,9 @@ export async function contentsOf(cluster: Cluster) {
   );
   const [origin, size, root] = (await must(cluster, "log", "checkpoint")).split("\n");
   const entries = linesOf<object>(await must(cluster, "log", "tail", "--from", "0", "--json"));
-  const accessKeys = await must(cluster, "s3", "key", "list", "--json");
+  // A trial has one more root key.
+  const accessKeys = linesOf<{ grants: string[] }>(
+    await must(cluster, "s3", "key", "list", "--json"),
+  ).filter(({ grants }) => !grants.includes(ALL_RIGHTS));
   return { keys, log: { origin, size, root, entries }, buckets, volumes, accessKeys };
 }

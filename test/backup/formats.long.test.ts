@@ -56,6 +56,7 @@ test("a backup of format 1 is verified, restored, pruned and continued", async (
   expect(await backupJson(["prune", ...from, "--keep-daily", "1", "--yes"])).toMatchObject({
     removed: [1],
   });
+  await must(cluster, "backup", "take-over", "--yes");
   // Only a full backup has `checked`.
   expect(await create(cluster, target)).toMatchObject({
     backup: 3,

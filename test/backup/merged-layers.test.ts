@@ -41,9 +41,14 @@ test("reading from the position of any extent gives the rest of the volume", asy
 
 test("a comparison names the windows with other bytes, and those that one side lacks", async () => {
   const differing = async (whole: Record<number, number>) =>
-    (await Array.fromAsync(differingWindows(blobs, layers, [await layerOf(whole)]))).map(
-      (offset) => offset / WINDOW_BYTES,
-    );
+    (
+      await Array.fromAsync(
+        differingWindows(
+          readSavedVolume(blobs, { layers }),
+          readSavedVolume(blobs, { layers: [await layerOf(whole)] }),
+        ),
+      )
+    ).map((offset) => offset / WINDOW_BYTES);
   expect(await differing({ 0: 2, 1: 3, 3: 2, 5: 1, 6: 2 })).toEqual([]);
   expect(await differing({ 0: 2, 1: 9, 4: 9, 5: 1 })).toEqual([1, 3, 4, 6]);
 });

@@ -118,7 +118,8 @@ test("an older backup comes back with the newest secret and authority", async ()
     cairn backup create backups
     cairn secret rotate --yes; cairn s3 key delete $root --yes
     cairn tls rotate; cairn backup create backups; cairn tls rotate --finish --yes
-    cairn tls ca > new.pem; cairn backup create backups; cp old/a/cluster.secret new.secret`,
+    cairn tls ca > new.pem; cairn backup create backups
+    cairn env | sed -n 's/^export AWS_.*ACCESS_KEY.*=//p' | paste -sd: > new.key`,
   );
   const restored = JSON.parse(await bench.run("cairn backup restore backups 1 --dir new --json"));
   expect(restored.endedAccess).toMatchObject([
@@ -126,9 +127,9 @@ test("an older backup comes back with the newest secret and authority", async ()
     { what: "cluster secret", backup: 3 },
     { what: expect.stringContaining("root key"), effect: "stays revoked" },
   ]);
-  const script = `cairn tls ca | cmp - new.pem; cmp new/a/cluster.secret new.secret
+  const script = `cairn tls ca | cmp - new.pem; ${list("new.key")}
     cairn s3 get docs/a -; ${list("old.key")}; ${list("job.key")}`;
   expect(await bench.run('cairn up --data new --run "set -e; $SCRIPT"', { SCRIPT: script })).toBe(
-    "text\nrefused\nworks\n",
+    "works\ntext\nrefused\nworks\n",
   );
 });

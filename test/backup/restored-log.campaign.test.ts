@@ -43,6 +43,8 @@ async function start(vkey: string, target: string): Promise<void> {
   const path = join(bench.data, "a", "config.toml");
   const lines = `[merge]\nwitnessPolicy = "${policy}"\npublish = ["dir:${bench.folder}/${target}"]\n`;
   writeFileSync(path, readFileSync(path, "utf8").replace("[merge]\n", lines));
+  if (readFileSync(path, "utf8").includes("trial = true"))
+    await ok("cairn up --data data --run 'cairn backup take-over --yes'");
   ({ child: cluster, ready } = await bench.up());
 }
 

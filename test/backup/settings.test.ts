@@ -5,6 +5,7 @@ import {
   settingsToRestore,
   withLaterProtection,
 } from "../../src/engine/backup/settings.ts";
+import { POLICY_FILE } from "../../src/engine/config/witness-config.ts";
 
 const CONFIG = `
 [cluster]
@@ -29,25 +30,62 @@ list = [1]
 name = "a"
 `;
 
-test("every setting is restored or named, also in a section that is added later", () => {
-  const { knobs, settings, notes } = settingsToRestore({ config: CONFIG }, 3);
+const SUCCESSOR = { nodeCount: 3, hosts: [], isTrial: false };
+
+test("every setting is restored or named, also one that the table lacks", () => {
+  const { knobs, settings, notes } = settingsToRestore({ config: CONFIG }, SUCCESSOR);
   expect(knobs).toEqual({ backupquorum: 2 });
   expect(settings).toEqual({
     listen: { adminToken: "new" },
     store: { historyBytes: 7 },
     tls: { cert: "cert.pem" },
-    later: { switch: true },
   });
   expect(notes[0]).toBe(
-    "these settings are not restored: listen.oldAdminToken, listen.nbdAllowPlain, later.list",
+    "these settings are not restored: listen.oldAdminToken, listen.nbdAllowPlain, later.switch, later.list",
   );
+});
+
+const OUTWARD = `
+[listen]
+proxies = ["10.0.0.1"]
+etcdUrl = "https://etcd.example"
+[s3]
+publicUrl = "https://s3.example"
+[merge]
+publish = ["dir:/srv/log"]
+witnessPolicy = "/etc/policy"
+[[webhook]]
+name = "orders"
+endpoint = "https://hooks.example"
+`;
+
+test("destinations wait for the take-over, and so does a trial's public address", () => {
+  const saved = { config: OUTWARD, witnessPolicy: "" };
+  const [listen, publicUrl] = [{ proxies: ["10.0.0.1"] }, "https://s3.example"];
+  const webhook = { "webhook.orders.endpoint": "https://hooks.example" };
+  const outward = {
+    ...webhook,
+    "merge.publish": ["dir:/srv/log"],
+    "merge.witnessPolicy": POLICY_FILE,
+  };
+  const restored = (place: object) => {
+    const { knobs, settings, outward } = settingsToRestore(saved, { ...SUCCESSOR, ...place });
+    return { knobs, settings, outward };
+  };
+  expect(restored({})).toEqual({ knobs: {}, settings: { listen, s3: { publicUrl } }, outward });
+  expect(restored({ isTrial: true })).toEqual({
+    knobs: {},
+    settings: { cluster: { trial: true }, listen },
+    outward: { ...outward, "s3.publicUrl": publicUrl },
+  });
+  expect(restored({ isNewLog: true }).outward).toEqual(webhook);
 });
 
 test("a setting that another node had otherwise is named", () => {
   const other = CONFIG.replace('name = "a"', 'name = "b"').replace("= 7", "= 8");
   const differing = differingSettings(CONFIG, [CONFIG, other]);
   expect(differing).toEqual(["store.historyBytes"]);
-  expect(settingsToRestore({ config: CONFIG, differing }, 3).notes.at(-1)).toEndWith(
+  expect(settingsToRestore({ config: CONFIG, differing }, SUCCESSOR).notes.at(-1)).toEndWith(
     "values of their own for store.historyBytes",
   );
 });
@@ -56,16 +94,18 @@ const MUTUAL = `[tls]\ncert = "/c"\nkey = "/k"\nclientCa = "/ca"\nclientCaPorts 
 
 test("[tls] is restored, with the clients' authority if the backup has it, and missing files are named", () => {
   const tls = { cert: "/c", key: "/k", clientCa: "/ca", clientCaPorts: ["admin", "nbd"] };
-  const older = settingsToRestore({ config: MUTUAL }, 3);
+  const older = settingsToRestore({ config: MUTUAL }, SUCCESSOR);
   expect(older.settings).toEqual({ tls });
   expect(older.notes.join()).toContain("/c (tls.cert), /k (tls.key), /ca (tls.clientCa)");
-  expect(settingsToRestore({ config: MUTUAL, clientCa: "pem" }, 3).settings).toEqual({
+  expect(settingsToRestore({ config: MUTUAL, clientCa: "pem" }, SUCCESSOR).settings).toEqual({
     tls: { ...tls, clientCa: "clients-ca.crt" },
   });
 });
 
 test("a trial issues its own certificates in place of the operator's", () => {
-  expect(settingsToRestore({ config: MUTUAL, clientCa: "pem" }, 3, null).settings).toEqual({
+  expect(
+    settingsToRestore({ config: MUTUAL, clientCa: "pem" }, { ...SUCCESSOR, hosts: null }).settings,
+  ).toEqual({
     tls: { auto: true, clientCa: "clients-ca.crt", clientCaPorts: ["nbd"] },
   });
 });
@@ -82,7 +122,10 @@ test.each([
 ])("members without TLS at %j, restored at %j, have the TLS %p", (saved, hosts, expected) => {
   const members = saved.map((host) => `[[member]]\npeer = "${host}:7101"\n`);
   const config = `[listen]\nadminToken = "a"\n${members.join("")}`;
-  const { settings, mustChooseTls } = settingsToRestore({ config }, hosts?.length ?? 3, hosts);
+  const { settings, mustChooseTls } = settingsToRestore(
+    { config },
+    { ...SUCCESSOR, nodeCount: hosts?.length ?? 3, hosts },
+  );
   expect([settings["tls"], mustChooseTls]).toEqual([
     expected === "auto" ? { auto: true } : undefined,
     expected === "to choose",

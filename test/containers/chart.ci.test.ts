@@ -16,7 +16,7 @@ const EVERYTHING = [
   "website.enabled=true,tls.publicSecretNames={www}",
   "s3.kubernetesAudience=cairn,s3.secretName=key,s3.identitiesSecretName=users,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
   "tls.secretName=tls,tls.clientCaPorts={admin,nbd},config.s3.gcGraceMs=604800000",
-  "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,restore.enabled=true",
+  "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,backup.drill=true,restore.enabled=true,restore.trial=true",
   "monitoring.podMonitor=true,monitoring.rules=true,monitoring.dashboard=true",
   "networkPolicy.enabled=true,outside.type=LoadBalancer,enabled=true,podLabels.team=data",
   "ingress.s3Hosts={s3.test},ingress.consoleHosts={console.test},ingress.tlsSecretName=outer",

@@ -219,9 +219,12 @@ describe.skipIf(lacksLitewitness)("witnesses (needs litewitness, ssh-agent and G
     const { stderr } = await run(
       `cairn backup restore --from dir:backups --dir ${data} --nodes 1 --accept-fork`,
     );
-    expect(stderr).toContain("merge.witnessPolicy is not restored");
+    expect(stderr).toContain("wait for `cairn backup take-over`");
     expect(readFileSync(join(data, "a", "witness.policy"), "utf8")).toBe(policyOf("any"));
     expect(readFileSync(join(data, "a", "config.toml"), "utf8")).not.toContain("witnessPolicy");
+    // The old cluster runs, so only an edit by hand lets this trial reach the witnesses.
+    const config = join(data, "a", "config.toml");
+    writeFileSync(config, readFileSync(config, "utf8").replace("trial = true\n", ""));
     giveSetting(join(data, "a"));
     bench.spawn("up", "--data", data);
     const says = (text: string) => (merge: Merge) =>

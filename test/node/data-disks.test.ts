@@ -390,6 +390,8 @@ test("the list of directories is checked, and goes to no other node or cluster",
   for (const dirs of ['["/a"]', '[\n"/a",\n]']) {
     const config = `[node]\nlanes = 2\n[data]\ndirs = ${dirs}\nuseOwnDir = false\n[sync]\nmode = "full"\n`;
     expect(Object.keys(Bun.TOML.parse(withoutDataSection(config)))).toEqual(["node", "sync"]);
-    expect(settingsToRestore({ config }, 3).settings).toEqual({ sync: { mode: "full" } });
+    expect(
+      settingsToRestore({ config }, { nodeCount: 3, hosts: [], isTrial: false }).settings,
+    ).toEqual({ sync: { mode: "full" } });
   }
 });

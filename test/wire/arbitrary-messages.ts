@@ -198,6 +198,7 @@ const requestRows: Rows<WireRequest> = {
   },
   "cluster.settings": { version: fc.nat(), secretId: name, json: fc.uint8Array() },
   "cluster.reserve": { id: name, run: name },
+  "cluster.restored": { saved: fc.option(fc.uint8Array({ maxLength: 64 })) },
   "cluster.authority": { next: fc.option(fc.record({ secretId: name, salt: name })) },
   "log.resume": { shown: fc.option(fc.record(sizeAndRoot)) },
   "log.pledge": { id: name, mapVersion: fc.option(fc.nat()) },

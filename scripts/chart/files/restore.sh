@@ -33,7 +33,7 @@ if [ ! -e "$restored/config.toml" ]; then
     echo "waiting until these nodes say that they are empty:$unknown"
     sleep 2
   done
-  cairn backup restore --from "$TARGET" ${BACKUP:+--backup "$BACKUP"} --dir "$work" --peers "$first"
+  cairn backup restore --from "$TARGET" ${BACKUP:+--backup "$BACKUP"} ${IS_TRIAL:+--trial} --dir "$work" --peers "$first"
 fi
 
 # The config moves last, because it makes the directory a node's.

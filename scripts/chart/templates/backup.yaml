@@ -19,6 +19,9 @@ volumeMounts:
   {{- if .Values.backup.claimName }}
   - { name: backups, mountPath: /backups }
   {{- end }}
+  {{- if .Values.backup.drill }}
+  - { name: drill, mountPath: /drill }
+  {{- end }}
 {{- end }}
 
 {{- if .Values.backup.enabled }}
@@ -54,6 +57,11 @@ spec:
             - name: create
               args: [backup, create, --to, {{ $backup.target | quote }}{{ if $isFirst }}, --init{{ end }}]
               {{- include "cairn.backupContainer" $ | nindent 14 }}
+            {{- if $backup.drill }}
+            - name: drill
+              args: [backup, drill, --from, {{ $backup.target | quote }}, --dir, /drill]
+              {{- include "cairn.backupContainer" $ | nindent 14 }}
+            {{- end }}
           containers:
             - name: prune
               args:
@@ -74,6 +82,14 @@ spec:
             {{- with $.Values.tls.secretName }}
             - name: tls
               secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+            {{- end }}
+            {{- if $backup.drill }}
+            - name: drill
+              {{- with $backup.drillClaimName }}
+              persistentVolumeClaim: { claimName: {{ quote . }} }
+              {{- else }}
+              emptyDir: {}
+              {{- end }}
             {{- end }}
             {{- with $backup.claimName }}
             - name: backups

@@ -87,6 +87,9 @@ spec:
               {{ include "cairn.listValue" (list . "addresses") }}
             - { name: TARGET, value: {{ .Values.backup.target | quote }} }
             - { name: BACKUP, value: {{ int .Values.restore.backup | default "" | quote }} }
+            {{- if .Values.restore.trial }}
+            - { name: IS_TRIAL, value: "1" }
+            {{- end }}
             {{- if include "cairn.hasAutoTls" . }}
             - { name: MAY_LACK_AUTHORITY, value: "1" }
             {{- end }}

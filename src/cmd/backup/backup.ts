@@ -9,6 +9,7 @@ import { followCluster } from "../../engine/client/follow.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
+import { backupDrill } from "./drill.ts";
 import {
   backupSummaryText,
   becomeOwnerOfRepository,
@@ -31,6 +32,7 @@ import { createBackupProgress } from "./progress.ts";
 import { backupPrune } from "./prune.ts";
 import { backupRestore } from "./restore.ts";
 import { backupSchedule } from "./schedule.ts";
+import { backupTakeOver } from "./take-over.ts";
 
 const backupCreate = command({
   name: "backup create",
@@ -272,6 +274,8 @@ const commands = [
   backupVerify,
   backupPrune,
   backupRestore,
+  backupDrill,
+  backupTakeOver,
   backupPassphrase,
   backupInit,
 ];

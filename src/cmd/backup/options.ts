@@ -27,6 +27,32 @@ export const repositoryArg = {
   description: `where the backups are: ${REPOSITORY_SYNTAX}`,
 } as const;
 
+export const backupArg = {
+  name: "backup",
+  optional: true,
+  description: "its number, or latest (the default)",
+} as const;
+
+export const backupOption = {
+  name: "backup",
+  type: "string",
+  value: "N|latest",
+  description: "the backup, as an option",
+} as const satisfies OptionSpec;
+
+export const isBackupWord = (word: string): boolean => /^(latest|\d+)$/.test(word);
+
+/** Reads the one backup that the options and arguments name. The latest has no number. */
+export function backupNumberIn(...words: readonly (string | undefined)[]): number | undefined {
+  const [wanted = "latest", other] = words.filter((word) => word !== undefined);
+  if (!isBackupWord(wanted) || other !== undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${JSON.stringify(other ?? wanted)}: expected one backup, by its number or as latest`,
+    );
+  return wanted === "latest" ? undefined : Number(wanted);
+}
+
 export const fromOption = {
   name: "from",
   spellings: ["to", "repo", "r"],

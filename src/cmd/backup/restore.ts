@@ -21,8 +21,12 @@ import { acceptForkOption } from "../log/options.ts";
 import { parseHostNames } from "../node/machine-name.ts";
 import { quoteIfUnsafe, splitObjectPath } from "../s3/address.ts";
 import {
+  backupArg,
+  backupNumberIn,
+  backupOption,
   backupSummaryText,
   fromOption,
+  isBackupWord,
   openBackupTarget,
   openToRestore,
   passphraseFrom,
@@ -36,7 +40,7 @@ import {
 import { createBackupProgress } from "./progress.ts";
 
 const NODES = 3;
-const WHOLE_CLUSTER_OPTIONS = ["dir", "nodes", "hosts", "peers", "checkpoint"] as const;
+const WHOLE_CLUSTER_OPTIONS = ["dir", "nodes", "hosts", "peers", "trial", "checkpoint"] as const;
 const LOG_OPTIONS = ["log-from", "new-log", "log-key", "new-log-key", "accept-fork"] as const;
 /** The options of each group exclude each other. */
 const EXCLUSIVE_OPTIONS = [
@@ -49,7 +53,7 @@ const EXCLUSIVE_OPTIONS = [
 const options = [
   { ...fromOption, spellings: ["repo", "r"] },
   passwordFileOption,
-  { name: "backup", type: "string", value: "N|latest", description: "the backup, as an option" },
+  backupOption,
   {
     name: "to",
     type: "string",
@@ -80,6 +84,11 @@ const options = [
     type: "string",
     value: "[NAME=]HOST[:PORT],…",
     description: "restore as the nodes that `node run` starts with this list",
+  },
+  {
+    name: "trial",
+    type: "flag",
+    description: "make a trial on those machines, even if the old cluster does not answer",
   },
   {
     name: "checkpoint",
@@ -142,27 +151,18 @@ const options = [
     description: "take the name of a deleted volume whose clients may still reconnect",
   },
 ] as const;
-const args = [
-  repositoryArg,
-  { name: "backup", optional: true, description: "its number, or latest (the default)" },
-] as const;
+const args = [repositoryArg, backupArg] as const;
 type Restoring = Context<typeof options, typeof args>;
 
 /** Reads what to restore and where to. The two arguments may come in either order, and each alone. */
 async function requestIn({ options: given, args: { repository, backup } }: Restoring) {
-  const isBackup = (word = ""): boolean => /^(latest|\d+)$/.test(word);
   const words = [repository, backup].filter((word) => word !== undefined);
-  const places = [given.from, ...words.filter((word) => !isBackup(word))];
+  const places = [given.from, ...words.filter((word) => !isBackupWord(word))];
   const isToTheDir = places.some(isGiven) && given.dir === undefined && given.only === undefined;
-  const [wanted = "latest", other] = [given.backup, ...words.filter(isBackup)].filter(isGiven);
-  if (!isBackup(wanted) || other !== undefined)
-    throw new EngineError(
-      "BAD_OPTION",
-      `${JSON.stringify(other ?? wanted)}: expected one backup, by its number or as latest`,
-    );
+  const number = backupNumberIn(given.backup, ...words.filter(isBackupWord));
   return {
     place: repositoryIn(...places, isToTheDir ? undefined : given.to),
-    number: wanted === "latest" ? undefined : Number(wanted),
+    number,
     dir: isToTheDir ? given.to : given.dir,
     passphrase: await passphraseFrom(given["password-file"]),
   };
@@ -175,7 +175,7 @@ export const backupRestore = command({
   finishesUnread: true,
   summary: "Restore a whole cluster, or one volume, bucket, folder, object or prefix of keys",
   details:
-    "With --dir, it creates a new cluster of any size, and needs no running one. With --only, it adds to the running cluster. Neither overwrites a volume or a bucket. An object that exists with other data is kept and named, unless you give --overwrite.\n--only kv:PREFIX replaces all keys of that prefix, and `--only kv` those of the whole store. It first shows what will change. Clients see the old keys or the new ones, and never a mix.",
+    "With --dir, it creates a new cluster of any size, and needs no running one. That is a trial, which cannot reach the old cluster's clients, webhooks or second site, unless you give --peers or --hosts and the old cluster does not answer. With --only, it adds to the running cluster. Neither overwrites a volume or a bucket. An object that exists with other data is kept and named, unless you give --overwrite.\n--only kv:PREFIX replaces all keys of that prefix, and `--only kv` those of the whole store. It first shows what will change. Clients see the old keys or the new ones, and never a mix.",
   args,
   options,
   errors: [
@@ -266,7 +266,9 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const backup = await repository.openBackup(request.number);
   const { timeoutMs, logLine } = ctx;
   const { withLaterProtection } = await import("../../engine/backup/settings.ts");
-  const { endedAccessText } = await import("../../engine/backup/restore/later-backups.ts");
+  const { endedAccessText, laterBackups } = await import(
+    "../../engine/backup/restore/later-backups.ts"
+  );
   const later = await laterThan(backup, repository, ctx);
   const [last = backup] = later;
   const manifest = withLaterProtection(backup.manifest, last.manifest);
@@ -279,6 +281,13 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     newOrigin === undefined ? withSigningKey(planned, { given, newest, allowsNew }) : plan.log;
   const hasNewKey = log.key !== manifest.log.key;
   const hold = hasNewKey ? null : plan.hold;
+  const { planSuccession } = await import("../../engine/backup/restore/succession.ts");
+  const succession = await planSuccession(
+    backup,
+    ctx.options["reopen-access"] ? await laterBackups(backup, repository, () => {}) : later,
+    { asksForTrial: ctx.options.trial, hasMachines: (placed ?? hosts) !== undefined },
+  );
+  const { trialReason } = succession;
   const restored = await restoreCluster(
     { ...backup, manifest: { ...manifest, log } },
     {
@@ -291,6 +300,8 @@ async function restoreAll(ctx: Restoring): Promise<void> {
       hold,
       later,
       newOrigin,
+      hasNewKey,
+      succession,
       timeoutMs,
       logLine,
       progress: createBackupProgress(ctx),
@@ -309,7 +320,14 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     restartedAudits,
   };
   await ctx.answer(
-    { ...summary, firstVersion: restored.version, nodes, ...logFacts, endedAccess },
+    {
+      ...summary,
+      isTrial: trialReason !== null,
+      firstVersion: restored.version,
+      nodes,
+      ...logFacts,
+      endedAccess,
+    },
     `restored backup ${backup.number} of ${summary.time.slice(0, 19)}Z: ${backupSummaryText(summary)}\n${formatTable([["NODE", "HOST", "FOLDER"], ...nodes.map(Object.values)])}`,
   );
   if (newOrigin !== undefined)
@@ -333,6 +351,11 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     `warning: access that you took away after backup ${last.number} works again; end it before you let clients in`,
   );
   logLine(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
+  logLine(
+    trialReason === null
+      ? "this is the successor of the old cluster, which does not answer and must never run again"
+      : `this is a trial, since ${trialReason}; if it is to replace the old cluster, start it and run \`cairn backup take-over\``,
+  );
   logLine(
     (placed ?? hosts) === undefined
       ? `start it with: cairn up --data ${shellQuote(dir)}`

@@ -16,6 +16,7 @@ import {
   UNIT_PATH,
   type Variables,
 } from "../../engine/operations/install/choices.ts";
+import { resolveDirOption } from "../../engine/os/make-folder.ts";
 import { replaceFile } from "../../engine/os/replace-file.ts";
 import { selfCommand } from "../../engine/os/self.ts";
 import { stateFolder } from "../../engine/os/state-folder.ts";
@@ -49,6 +50,17 @@ const options = [
   passwordFileOption,
   initOption,
   ...scopeOptions,
+  {
+    name: "drill",
+    type: "flag",
+    description: "run `backup drill` on each new backup, before the prune",
+  },
+  {
+    name: "drill-dir",
+    type: "string",
+    value: "DIR",
+    description: "the drill's --dir, which implies --drill",
+  },
   { name: "dry-run", type: "flag", description: "print the units, and change nothing" },
   { name: "delete", type: "flag", description: "remove the timer, and keep the backups" },
 ] as const;
@@ -88,7 +100,20 @@ function unitsOf(ctx: Scheduling, job: Job, create: readonly string[]): Record<s
     selfCommand(...words, ...passphrase)
       .map(quoteUnitWord)
       .join(" ");
-  const mounts = job.place.startsWith("/") ? `RequiresMountsFor=${quoteUnitWord(job.place)}\n` : "";
+  const given = ctx.options["drill-dir"];
+  const dirs = given === undefined ? [] : [resolveDirOption("--drill-dir", given)];
+  const drill = [
+    "backup",
+    "drill",
+    job.place,
+    ...wordsOf(ctx, []),
+    ...dirs.flatMap((dir) => ["--dir", dir]),
+  ];
+  const lines = [create, ...(ctx.options.drill || dirs.length > 0 ? [drill] : []), prune];
+  const mounts = [job.place, ...dirs]
+    .filter((path) => path.startsWith("/"))
+    .map((path) => `RequiresMountsFor=${quoteUnitWord(path)}\n`)
+    .join("");
   return {
     [job.service]: `[Unit]
 Description=Cairn backup to ${quoteUnitWord(job.place)}
@@ -99,8 +124,7 @@ ${mounts}
 # If a line fails, the unit fails, so nothing is pruned after a failed backup.
 Type=oneshot
 EnvironmentFile=${job.env}
-ExecStart=:${lineOf(create)}
-ExecStart=:${lineOf(prune)}
+${lines.map((words) => `ExecStart=:${lineOf(words)}`).join("\n")}
 NoNewPrivileges=yes
 `,
     [job.timer]: `[Unit]
@@ -175,7 +199,7 @@ async function provenPassphrase(
 function mustControlSystemd({ words }: Scheduling): void {
   if (!hasSystemd())
     throw new EngineError("FAILED", "this machine has no systemd", {
-      hint: "--dry-run shows the two commands, which any other scheduler can run",
+      hint: "--dry-run shows the commands, which any other scheduler can run",
     });
   if (process.geteuid?.() !== 0)
     throw new EngineError("NOT_ALLOWED", "only root can change a timer", {
@@ -209,6 +233,7 @@ const spec = command({
   examples: [
     "cairn backup schedule /mnt/backup --init --keep-daily 14 --keep-monthly 6",
     "cairn backup schedule s3://backups/cairn --keep-last 30 --at 01:30 --password-file ./passphrase",
+    "cairn backup schedule /mnt/backup --keep-daily 14 --drill --drill-dir /mnt/scratch",
     "cairn backup schedule /mnt/backup --delete",
   ],
   async run(ctx) {

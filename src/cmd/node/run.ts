@@ -37,7 +37,8 @@ export const runOptions = [
   {
     name: "no-lease-expiry",
     type: "flag",
-    description: "for a restore, while no client can renew a lease: let none expire",
+    description:
+      "for a restore, while no client can reach the node: let no lease and no object expire",
   },
   {
     name: "paranoid",

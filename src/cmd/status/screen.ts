@@ -15,6 +15,9 @@ import {
 } from "../../engine/health/overview.ts";
 import { formatTable } from "../cli/table.ts";
 
+const TRIAL_REMINDER =
+  "this is a trial restore: it has no public address, webhooks, publishing, witnesses or watched copies until `cairn backup take-over`";
+
 const table = (rows: readonly (readonly unknown[])[]): string[] =>
   formatTable(rows.map((row) => row.map((cell) => escapeLine(String(cell ?? "-"))))).split("\n");
 
@@ -49,6 +52,7 @@ export function statusLines(overview: OverviewAnswer): string[] {
     escapeLine(sealLine(nodes)),
     `last backup: ${backupAge(overview)}`,
     ...(scrubs.length === 0 ? [] : [escapeLine(`last scrub: ${scrubs.join(", ")}`)]),
+    ...(overview.isTrial ? [TRIAL_REMINDER] : []),
     ...(overview.awaitsFinalize ? [FINALIZE_REMINDER] : []),
     ...(overview.reserved ? [escapeLine(drainedNodeText(overview.reserved))] : []),
     ...(overview.slow ?? []).map((part) => escapeLine(slowLine(part))),

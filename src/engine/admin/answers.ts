@@ -190,6 +190,7 @@ export const nodeStatus = {
     unreadableKeys: uint,
   },
   backup: orNull({ time: text }),
+  isTrial: optional(flag),
   disks: list(dataDisk),
   /** Whether the upgrade is finalized, or null if unknown. */
   isFinalized: orNull(flag),
@@ -272,6 +273,7 @@ export const overviewSchema = {
     orNull({ coding: optional(orNull(codingSummary)), lossesSurvived: optional(number) }),
   ),
   lastBackup: orNull(text),
+  isTrial: optional(flag),
   scrubAgesMs: byName(orNull(number)),
   awaitsFinalize: flag,
   slow: optional(list({ kind: text, node: text, name: orNull(text), text })),

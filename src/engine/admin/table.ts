@@ -553,7 +553,13 @@ export const ROUTES = {
       config: text,
       witnessPolicy: optional(orNull(text)),
       clientCa: optional(orNull(text)),
+      isTrial: someFlag,
     },
+  },
+  "POST /backup/take-over": {
+    isRepeatable: true,
+    body: { isDryRun: someFlag },
+    answer: { source: text, wasTrial: flag, hadTakenOver: flag, settings: texts },
   },
   "POST /backup/done": { body: { ageMs: uint }, answer: {} },
 } as const satisfies Record<`${string} /${string}`, RouteSpec>;

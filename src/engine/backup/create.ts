@@ -20,7 +20,7 @@ import type { Manifest } from "./repository/manifest.ts";
 import type { Repository } from "./repository/repository.ts";
 import { verifyRepository } from "./repository/verify.ts";
 import { saveRows } from "./rows.ts";
-import { differingSettings, isOnLoopback } from "./settings.ts";
+import { differingSettings } from "./settings.ts";
 import type { BackupSource } from "./source.ts";
 import { beginVolumeBackup } from "./volumes.ts";
 
@@ -111,12 +111,13 @@ async function save(
     );
   if (previous !== null && previous.cluster !== cluster) {
     const [theirs, ours] = [previous.cluster.slice(0, 8), cluster.slice(0, 8)];
-    if (isOnLoopback(config) && !isOnLoopback(previous.config))
+    // A node that lags may not know of the take-over yet.
+    if (before.every(({ isTrial }) => isTrial))
       throw new EngineError(
         "BAD_OPTION",
-        `${target.name} holds the backups of cluster ${theirs}, and ${ours} is a trial restore of it on loopback, whose backup would count as the newest`,
+        `${target.name} holds the backups of cluster ${theirs}, and ${ours} is a trial restore of it, whose backup would count as the newest`,
         {
-          hint: "name the real cluster with --cluster, or give the trial a place of its own with `cairn backup create PLACE --init`",
+          hint: "name the real cluster with --cluster; if the trial replaces it, run `cairn backup take-over`; or give the trial a place of its own with `cairn backup create PLACE --init`",
         },
       );
     logLine(

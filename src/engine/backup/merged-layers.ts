@@ -56,24 +56,27 @@ export async function* readSavedVolume(
         window.set(reader.next.value.data, reader.next.value.offset - start);
         reader.next = await reader.extents.next();
       }
-    for (let [begin, end] = [0, 0]; end <= WINDOW_BYTES; end += BLOCK_BYTES) {
-      if (end < WINDOW_BYTES && !equalBytes(window.subarray(end, end + BLOCK_BYTES), ZEROS))
-        continue;
-      if (end > begin) yield { offset: start + begin, data: window.slice(begin, end), position };
-      begin = end + BLOCK_BYTES;
-    }
+    for (const extent of nonZeroExtents({ offset: start, data: window }))
+      yield { ...extent, position };
   }
 }
 
-/** Yields the offsets of the 1 MiB windows in which two saved copies of a volume differ. */
+/** Yields copies of a window's runs of non-zero blocks. */
+export function* nonZeroExtents({ offset, data }: Extent): Generator<Extent> {
+  for (let [begin, end] = [0, 0]; end <= data.length; end += BLOCK_BYTES) {
+    if (end < data.length && !equalBytes(data.subarray(end, end + BLOCK_BYTES), ZEROS)) continue;
+    if (end > begin)
+      yield { offset: offset + begin, data: new Uint8Array(data.subarray(begin, end)) };
+    begin = end + BLOCK_BYTES;
+  }
+}
+
+/** Yields the offsets of the 1 MiB windows in which the non-zero extents of two copies of a volume differ. */
 export async function* differingWindows(
-  blobs: BlobStore,
-  one: SavedVolume["layers"],
-  other: SavedVolume["layers"],
+  left: AsyncGenerator<Extent>,
+  right: AsyncGenerator<Extent>,
 ): AsyncGenerator<number> {
-  const left = readSavedVolume(blobs, { layers: one });
-  const right = readSavedVolume(blobs, { layers: other });
-  const nextOf = async (extents: typeof left): Promise<PositionedExtent | undefined> =>
+  const nextOf = async (extents: typeof left): Promise<Extent | undefined> =>
     (await extents.next()).value;
   let a = await nextOf(left);
   let b = await nextOf(right);

@@ -1,26 +1,20 @@
 /**
- * The settings that a restored cluster takes over from the saved `config.toml`. Every setting comes
- * back unless it belongs to the old machines, and the restore names each one that it leaves out.
+ * The settings that a restored cluster takes over from the saved `config.toml`. The table of settings
+ * decides which come back, and the restore names each one that it leaves out.
  */
 
 import { fieldsOf, type JsonFields } from "../calls/http-answer.ts";
 import { withValues } from "../config/checked-edit.ts";
-import { ALL_TOKEN_NAMES } from "../config/security-config.ts";
+import { SERVICE_PORTS } from "../config/config.ts";
+import { ALL_TOKEN_NAMES, OLD_TOKEN_NAMES } from "../config/security-config.ts";
+import type { SettingEntry } from "../config/settings/entry.ts";
+import { settingOf } from "../config/settings/table.ts";
 import { POLICY_FILE } from "../config/witness-config.ts";
 import type { ExtraSettings } from "../config/write-config.ts";
 import { CLIENT_PORTS } from "../os/descriptors.ts";
 import { isLoopback, parseEndpoint } from "../os/endpoint.ts";
 import { parsePublicKey } from "../wire/identity.ts";
 import type { Manifest } from "./repository/manifest.ts";
-
-/** The settings for the nodes' identities and addresses. A restored cluster has its own. */
-const IDENTITY = /^(cluster\.|node\.name$|listen\.(peer|admin|log|nbd|s3|etcd)$)/;
-/**
- * These settings would let a test restore reach the old cluster's files, clients, webhook or witnesses. The proxies
- * come back, since a policy could otherwise take a proxy's address for that of every client.
- */
-const LEFT_OUT =
-  /^(tls\.clientCaEndsConnections$|data\.|publish\.|node\.|listen\.(?!((admin|read|log|join)Token|proxies)$)|requests\.webhook|merge\.(publish|witnessPolicy)$)/;
 
 /** The file in each restored node's directory that has the clients' authority. */
 export const CLIENT_CA_FILE = "clients-ca.crt";
@@ -34,35 +28,73 @@ export type RestoredSettings = {
   /** The settings of `[merge]`. */
   readonly knobs: Readonly<Record<string, number | string>>;
   readonly settings: ExtraSettings;
+  /** The outward settings that stay off until a take-over, by key. */
+  readonly outward: Readonly<Record<string, unknown>>;
   /** Notes for the operator about the settings that were not restored. */
   readonly notes: readonly string[];
   /** Whether the one restored node lacks TLS only because a single node has none by default. */
   readonly mustChooseTls: boolean;
 };
 
-/** A config's settings by `section.key`, without the identity and the members. */
+/** Whether a restore makes a new value for a setting: the nodes' identities and their addresses. */
+const isMadeAnew = ({ owner, section, name, isRequired }: SettingEntry): boolean =>
+  owner === "identity" ||
+  (section === "listen" && (isRequired === true || SERVICE_PORTS.some((port) => port === name)));
+
+/** A config's settings by their keys in the table, without those that a restore makes anew. */
 function settingsIn(config: string): Map<string, unknown> {
-  const { member: _, ...sections }: JsonFields = fieldsOf(Bun.TOML.parse(config));
-  const all = Object.entries(sections).flatMap(([section, table]) =>
-    Object.entries(fieldsOf(table)).map(([key, value]) => [`${section}.${key}`, value] as const),
+  const { member: _, webhook = [], ...sections }: JsonFields = fieldsOf(Bun.TOML.parse(config));
+  const webhooks = [webhook].flat().map((each) => {
+    const { name, ...table } = fieldsOf(each);
+    return [`webhook.${name}`, table] as const;
+  });
+  const all = [...Object.entries(sections), ...webhooks].flatMap(([section, table]) =>
+    Object.entries(fieldsOf(table)).map(([name, value]) => [`${section}.${name}`, value] as const),
   );
-  return new Map(all.filter(([name]) => !IDENTITY.test(name)));
+  return new Map(
+    all.filter(([key]) => {
+      const entry = settingOf(key);
+      return entry === null || !isMadeAnew(entry);
+    }),
+  );
 }
 
-/** Whether the node of this config listens only on loopback, as those of a trial do. */
-export function isOnLoopback(config: string): boolean {
-  const { listen }: JsonFields = fieldsOf(Bun.TOML.parse(config));
-  return Object.entries(fieldsOf(listen))
-    .filter(([key]) => IDENTITY.test(`listen.${key}`))
-    .every(([, address]) => isLoopback(parseEndpoint(String(address))?.host ?? ""));
+/** What a restore does with a saved setting. One that is `saved` waits for a take-over. */
+function fateOf(entry: SettingEntry | null, isTrial: boolean): "restored" | "saved" | "left out" {
+  if (entry === null) return "left out";
+  const { owner, section, name } = entry;
+  if (owner === "cluster")
+    return entry.isDestination || (entry.isOutward && isTrial) ? "saved" : "restored";
+  // A token that was being replaced ends here. Whom a machine's ports let in is that machine's own choice.
+  const comesBack =
+    owner === "token"
+      ? !Object.values<string>(OLD_TOKEN_NAMES).includes(name)
+      : section === "tls" || (entry.isInherited === true && section !== "listen");
+  return comesBack ? "restored" : "left out";
+}
+
+function membersIn(config: string): JsonFields[] {
+  const { member = [] }: JsonFields = fieldsOf(Bun.TOML.parse(config));
+  return [member].flat().map(fieldsOf);
+}
+
+/** The addresses at which the cluster of a config answers. */
+export function addressesIn(config: string): Record<"admins" | "logs" | "publicUrls", string[]> {
+  const publicUrl = URL.parse(String(settingsIn(config).get("s3.publicUrl")))?.origin;
+  return {
+    admins: membersIn(config).map(({ admin }) => String(admin)),
+    logs: membersIn(config).map(({ log }) => String(log)),
+    publicUrls: publicUrl === undefined ? [] : [publicUrl],
+  };
 }
 
 /** The receipt key of each member that a config lists. */
 export function receiptKeysIn(config: string): Record<string, Uint8Array> {
-  const { member }: JsonFields = fieldsOf(Bun.TOML.parse(config));
-  const members = Array.isArray(member) ? member.map(fieldsOf) : [];
   return Object.fromEntries(
-    members.map(({ name, receiptKey }) => [String(name), parsePublicKey(String(receiptKey))]),
+    membersIn(config).map(({ name, receiptKey }) => [
+      String(name),
+      parsePublicKey(String(receiptKey)),
+    ]),
   );
 }
 
@@ -96,19 +128,19 @@ export function withLaterProtection(own: Manifest, later: Manifest): Manifest {
 }
 
 /** Changes the saved `[tls]` for the restored nodes, and returns the notes on that. */
-function adaptTls(tls: Section, hasClientCa: boolean, isTrial: boolean): string[] {
+function adaptTls(tls: Section, hasClientCa: boolean, isLocal: boolean): string[] {
   const notes: string[] = [];
   if (tls["auto"] === true)
     notes.push(
       "the TLS authority is the one that the cluster had at this backup; if that has leaked since, run `cairn tls rotate`",
     );
-  if (isTrial) {
+  if (isLocal) {
     if ("cert" in tls) notes.push("this trial issues its own certificates, as with --tls auto");
     tls["auto"] ||= "cert" in tls;
     for (const key of OWN_CERTIFICATE) delete tls[key];
   }
   const ports = [tls["clientCaPorts"] ?? CLIENT_PORTS].flat().map(String);
-  if (isTrial && "clientCa" in tls && ports.some((port) => PORTS_OF_UP.includes(port))) {
+  if (isLocal && "clientCa" in tls && ports.some((port) => PORTS_OF_UP.includes(port))) {
     tls["clientCaPorts"] = ports.filter((port) => !PORTS_OF_UP.includes(port));
     notes.push(
       "this trial's admin and log ports need no client certificate, since its nodes have none",
@@ -133,16 +165,18 @@ const spansMachines = (hosts: readonly string[]): boolean =>
   hosts.length > 1 && !hosts.every(isLoopback);
 
 /** The host of each member that a config lists. */
-function memberHostsIn(config: string): string[] {
-  const { member }: JsonFields = fieldsOf(Bun.TOML.parse(config));
-  const members = Array.isArray(member) ? member.map(fieldsOf) : [];
-  return members.map(({ peer }) => parseEndpoint(String(peer))?.host ?? "");
-}
+const memberHostsIn = (config: string): string[] =>
+  membersIn(config).map(({ peer }) => parseEndpoint(String(peer))?.host ?? "");
 
-/**
- * `hosts` are those of the restored nodes. For a trial it is null: that runs on this machine, which
- * the operator's certificates do not name.
- */
+export type RestoredPlace = {
+  readonly nodeCount: number;
+  /** The hosts of the restored nodes, or null if they run on this machine, which the operator's certificates do not name. */
+  readonly hosts: readonly string[] | null;
+  readonly isTrial: boolean;
+  /** Whether the log has a new origin or key, which its old targets and witnesses would refuse. */
+  readonly isNewLog?: boolean;
+};
+
 export function settingsToRestore(
   {
     config,
@@ -150,24 +184,26 @@ export function settingsToRestore(
     clientCa,
     differing = [],
   }: Pick<Manifest, "config" | "witnessPolicy" | "clientCa" | "differing">,
-  nodeCount: number,
-  hosts: readonly string[] | null = [],
+  { nodeCount, hosts, isTrial, isNewLog = false }: RestoredPlace,
 ): RestoredSettings {
-  const isTrial = hosts === null;
   const saved = settingsIn(config);
-  const sections: Record<string, Section> = {};
+  const sections: Record<string, Section> = isTrial ? { cluster: { trial: true } } : {};
+  const outward: Record<string, unknown> = {};
   const leftOut: string[] = [];
-  for (const [name, value] of saved) {
-    const [, section, key] = /^(\w+)\.(\w+)$/.exec(name) ?? [];
-    const isPlain =
-      typeof value === "number" ||
-      typeof value === "string" ||
-      typeof value === "boolean" ||
-      ((section === "tls" || name === "listen.proxies") && Array.isArray(value));
-    if (section === undefined || key === undefined || !isPlain || LEFT_OUT.test(name))
-      leftOut.push(name);
-    else sections[section] = { ...sections[section], [key]: value };
+  for (const [key, value] of saved) {
+    const entry = settingOf(key);
+    const fate = fateOf(entry, isTrial);
+    const isForOldLog = isNewLog && ["merge", "publish"].includes(entry?.section ?? "");
+    if (entry !== null && fate === "restored")
+      sections[entry.section] = {
+        ...sections[entry.section],
+        [entry.name]: value as Section[string],
+      };
+    else if (fate === "saved" && !isForOldLog) outward[key] = value;
+    else leftOut.push(key);
   }
+  if (witnessPolicy !== undefined && "merge.witnessPolicy" in outward)
+    outward["merge.witnessPolicy"] = POLICY_FILE;
   const { merge, ...settings } = sections;
   const knobs = { ...merge } as Record<string, number | string>;
   const notes: string[] = [];
@@ -180,18 +216,10 @@ export function settingsToRestore(
       knobs[knob] = most;
     }
   if (leftOut.length > 0) notes.push(`these settings are not restored: ${leftOut.join(", ")}`);
-  if (saved.has("merge.publish"))
-    notes.push("merge.publish is not restored, so that a trial cannot write to the published log");
-  if (witnessPolicy !== undefined || saved.has("merge.witnessPolicy"))
-    notes.push(
-      `merge.witnessPolicy is not restored, so that a trial cannot take the witnesses to another history: checkpoints lack their cosignatures until you set it${witnessPolicy === undefined ? "" : `; each node has the policy as ${POLICY_FILE}`}`,
-    );
-  if (saved.has("webhook.0"))
-    notes.push(
-      "[[webhook]] is not restored, so that a trial sends no events: they wait until you set it",
-    );
+  const waiting = Object.keys(outward).join(", ");
+  if (waiting !== "") notes.push(`these settings wait for \`cairn backup take-over\`: ${waiting}`);
   const { tls } = settings;
-  if (tls !== undefined) notes.push(...adaptTls(tls, clientCa !== undefined, isTrial));
+  if (tls !== undefined) notes.push(...adaptTls(tls, clientCa !== undefined, hosts === null));
   const savedHosts = memberHostsIn(config);
   const isPlain = tls?.["auto"] !== true && tls?.["cert"] === undefined;
   if (isPlain && !spansMachines(savedHosts) && spansMachines(hosts ?? [])) {
@@ -205,5 +233,11 @@ export function settingsToRestore(
     notes.push(
       `the settings are those of one node; others had values of their own for ${differing.join(", ")}`,
     );
-  return { knobs, notes, settings, mustChooseTls: isPlain && wasSingle && nodeCount === 1 };
+  return {
+    knobs,
+    notes,
+    settings,
+    outward,
+    mustChooseTls: isPlain && wasSingle && nodeCount === 1,
+  };
 }

@@ -16,7 +16,7 @@ import { treeOf } from "../volume/layers/tree.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
-import { differingWindows } from "./merged-layers.ts";
+import { differingWindows, readSavedVolume } from "./merged-layers.ts";
 import type { BackupProgress, ReportBytes } from "./progress.ts";
 import type { FullBackupCheck } from "./recheck.ts";
 import type { BlobStore } from "./repository/blobs.ts";
@@ -195,8 +195,10 @@ class VolumeSaver {
     const continued = before && (await this.continued(before));
     if (continued && recheck === null) return continued;
     const whole = [await this.layerOf(this.ranges(), 0)];
+    const read = (layers: Layers): ReturnType<typeof readSavedVolume> =>
+      readSavedVolume(this.blobs, { layers });
     if (continued)
-      for await (const _ of differingWindows(this.blobs, continued, whole))
+      for await (const _ of differingWindows(read(continued), read(whole)))
         recheck?.foundWrong(`volume ${this.snapshot.names.name}`);
     return whole;
   }

@@ -39,7 +39,7 @@ export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> =>
   replaceFile(join(dir, CONFIG_FILE), configText(draft), 0o600);
 
 function configText(draft: ConfigDraft): string {
-  const { listen = {}, ...others } = draft.settings ?? {};
+  const { cluster = {}, listen = {}, ...others } = draft.settings ?? {};
   const pairs = (settings: ExtraSettings[string]): string[] =>
     Object.entries(settings).map(([key, value]) => tomlPair(key, value));
   const sections = [
@@ -51,6 +51,7 @@ function configText(draft: ConfigDraft): string {
       tomlPair("id", toHex(draft.clusterId)),
       tomlPair("origin", draft.origin),
       tomlPair("logKey", publicKeyText(draft.logKey)),
+      ...pairs(cluster),
     ],
     ["[node]", tomlPair("name", draft.self)],
     [

@@ -147,6 +147,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
         .flatMap(({ status }) => status?.backup?.time ?? [])
         .sort()
         .at(-1) ?? null,
+    isTrial: nodes.some(({ status }) => status?.isTrial) || undefined,
     scrubAgesMs: oldestScrubs(nodes),
     awaitsFinalize: nodes.length > 0 && nodes.every(({ status }) => status?.isFinalized === false),
     reserved: reserved === null || isDrainedNodeBack(nodes, reserved) ? null : reserved.id,

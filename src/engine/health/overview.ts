@@ -128,6 +128,8 @@ export type Overview = {
   readonly s3: S3Overview | null;
   /** When the newest finished backup began, in ISO 8601. Null if no node that answered knows of one. */
   readonly lastBackup: string | null;
+  /** Set if the cluster is a trial restore. This is only informational. */
+  readonly isTrial: true | undefined;
   /** For each service, the age of the oldest scrub that any node reports. */
   readonly scrubAgesMs: ScrubAges;
   /** Every node runs this release, and the upgrade is not finalized. This is only informational. */

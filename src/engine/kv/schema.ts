@@ -163,7 +163,7 @@ const stateFields = {
   restore: addedField(4, struct(restoreFields)),
 };
 export type KvState = Infer<typeof stateFields>;
-const stateRow = record("kv state", stateFields);
+export const stateRow = record("kv state", stateFields);
 
 /** The store's state row, or null in format 1. */
 export function kvStateOf(view: Pick<View, "get">): KvState | null {

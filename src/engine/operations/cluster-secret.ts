@@ -17,6 +17,7 @@ import {
   secretRowOf,
 } from "../s3/api/data/secret-row.ts";
 import { commit, readBarrier, scanPages } from "../s3/chunks/deps.ts";
+import type { CommandOf } from "../s3/metadata/commands.ts";
 import { FIRST_RAISED_FORMAT, s3FormatOf } from "../s3/metadata/format.ts";
 import {
   keyParts,
@@ -65,6 +66,20 @@ export type SecretDeps = {
   /** The node's S3 service, or null while its store is not open. */
   table(): S3Node | null;
 };
+
+/** Makes the next cluster secret, and the change of the rows that keeps the old root key valid. Throws NOT_ALLOWED. */
+export function planRotation(
+  old: Keyring | null,
+  members: readonly Recipient[],
+  random: Random,
+): { readonly next: Keyring; readonly change: Omit<CommandOf<"set-secret">, "kind" | "replaces"> } {
+  const older = old === null ? [] : [old.secret, ...old.older];
+  if (older.length > OLDER_SECRETS_MAX)
+    throw new EngineError("NOT_ALLOWED", `the secret was rotated ${OLDER_SECRETS_MAX} times`);
+  const next = new Keyring(random(KEY_BYTES), older);
+  const oldRoot = old && { ...old.root, sealed: next.seal(old.root, random), grants: [ALL_RIGHTS] };
+  return { next, change: { ...secretRowOf(next, members, random), oldRoot } };
+}
 
 export class ClusterSecret implements KeyringSource {
   /** Why a node without any secret has not got one yet. */
@@ -138,17 +153,8 @@ export class ClusterSecret implements KeyringSource {
       throw new EngineError("NOT_READY", `${silent.join(", ")} may have the secret, but is down`);
     if (old !== null && replaces === null && !acceptsLoss && (yield* this.count(table, old)) > 0)
       throw new EngineError("NOT_READY", `the secret of ${self} does not open every key`);
-    const older = old === null ? [] : [old.secret, ...old.older];
-    if (older.length > OLDER_SECRETS_MAX)
-      throw new EngineError("NOT_ALLOWED", `the secret was rotated ${OLDER_SECRETS_MAX} times`);
-    const next = new Keyring(random(KEY_BYTES), older);
-    const oldRoot = old && {
-      ...old.root,
-      sealed: next.seal(old.root, random),
-      grants: [ALL_RIGHTS],
-    };
-    const row = secretRowOf(next, this.deps.members(), random);
-    const done = yield* commit(table.deps, { kind: "set-secret", replaces, ...row, oldRoot });
+    const { next, change } = planRotation(old, this.deps.members(), random);
+    const done = yield* commit(table.deps, { kind: "set-secret", replaces, ...change });
     if (done.error !== "") throw new EngineError("NOT_READY", "the secret has just changed");
     const isValid = (accessKey: string): boolean =>
       table.deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow))?.isRevoked ===

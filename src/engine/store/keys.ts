@@ -166,6 +166,8 @@ export const replicatedKeys = {
   reservation: fixed("cluster/reserved"),
   /** From which secret the TLS authority is derived (paxos/services/authority.ts). */
   authority: fixed("cluster/authority"),
+  /** The cluster that this one was restored from, and whether it is a trial (paxos/services/restored.ts). */
+  restored: fixed("cluster/restored"),
   /** The key of a node's boot number. Incrementing it ends a drain's reservation of the node. */
   boot: (node: string) => utf8(`cluster/boot/${node}`),
   /** A user key of the `kv` service. The prefix keeps it apart from the service's own rows. */

@@ -86,6 +86,8 @@ export const zone = text(63);
 export const runIdField = text(32);
 /** The ID of the cluster secret and the salt from which a TLS authority's key is derived. */
 export const authorityFields = { secretId: text(32), salt: text(32) };
+/** The encrypted settings of a restored cluster, which come from one `config.toml`. */
+export const savedSettingsField = bytes(512 * 1_024);
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(ETCD_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
@@ -193,6 +195,8 @@ export const paxosRequests = {
   "cluster.reserve": [90, { id: name, run: runIdField }],
   /** Begins a rotation of the TLS authority, or finishes it if `next` is null. */
   "cluster.authority": [98, { next: nullable(struct(authorityFields)) }],
+  /** Replaces what a restore has saved for the take-over. Null records the take-over. */
+  "cluster.restored": [190, { saved: nullable(savedSettingsField) }],
   /** A member's pledge to refuse plain log entries, under the cluster map of this version. Null withdraws it. */
   "log.pledge": [99, { id: name, mapVersion: nullable(u53) }],
   /** Ends the hold of a restored log, if `shown` is its head. Null accepts a fork. */

@@ -1,4 +1,5 @@
 /** Backups, and each kind of restore. */
+import { shellQuote } from "../../../src/engine/base/text.ts";
 import { ANYONE } from "../access-table.ts";
 import { type Dice, needs } from "../dice.ts";
 import type { Backup, Life, Step } from "../life.ts";
@@ -48,7 +49,8 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
   east.abandon();
   if (!staysSingle) east.style = "peers";
   for (let made = 0; made < count; made++) await east.addMachine();
-  const restore = `cairn backup restore ${REPOSITORY} --backup ${backup.number} --peers ${east.peers} --accept-fork --timeout 60s --yes`;
+  const isTrial = dice.chance("trial", 0.25);
+  const restore = `cairn backup restore ${REPOSITORY} --backup ${backup.number} --peers ${east.peers}${isTrial ? " --trial" : ""} --accept-fork --timeout 60s --yes`;
   if (staysSingle)
     for (const machine of east.machines) {
       await east.must(`${restore} --dir ${machine.id}`);
@@ -75,8 +77,52 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
   access.seen = new Map(life.backups.at(-1)?.seen);
   noteSettingsAnew(life);
   await east.start(...east.machines);
+  // A successor needs no further step.
+  if (isTrial || dice.chance("takes over", 0.25))
+    await east.must("cairn backup take-over --yes --timeout 60s");
   if (west) await startCopies(life, west);
   await checkHealing(life);
+}
+
+/**
+ * Runs the manual's trial in a shell that names the real cluster's address, and tries what would reach that
+ * cluster. The checks after the step find what has.
+ */
+async function runTrial(life: Life, dice: Dice): Promise<void> {
+  const { east, west, shell } = life;
+  const { number, notes: saved } = pickBackup(life, dice);
+  needs(east.isWhole);
+  const places = [...objectsBelow(saved, "").keys()].filter((each) => /^[\w./-]+$/.test(each));
+  const refused = [
+    "cairn backup take-over --yes",
+    `cairn backup create ${REPOSITORY}`,
+    ...(west !== null && saved.buckets.has("docs")
+      ? [
+          `AWS_ACCESS_KEY_ID=${west.root.accessKey} AWS_SECRET_ACCESS_KEY=${west.root.secretKey} timeout 60 cairn s3 sync s3://docs ${west.url("s3")}/docs --delete --watch`,
+        ]
+      : []),
+  ];
+  const signed = `--aws-sigv4 aws:amz:us-east-1:s3 -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -H x-amz-content-sha256:UNSIGNED-PAYLOAD`;
+  const script = [
+    'eval "$(cairn env)"',
+    ...places
+      .slice(0, 3)
+      .flatMap((place) =>
+        ["$AWS_ENDPOINT_URL", east.url("s3")].map(
+          (url) => `curl -ks ${signed} -X DELETE "${url}/${place}" >&2`,
+        ),
+      ),
+    ...refused.map((line) => `${line} >&2 && echo ${shellQuote(line)}`),
+    "true",
+  ];
+  await east.must(
+    `cairn backup restore ${REPOSITORY} --backup ${number} --dir trial --nodes 1 --timeout 60s`,
+  );
+  const variables = `CAIRN_S3_PUBLIC_URL=${east.url("s3")} $(test -e seal-key && echo CAIRN_SEAL_KEY_FILE="$PWD/seal-key")`;
+  const line = `env ${variables} cairn up --data trial --run ${shellQuote(script.join("; "))}`;
+  const allowed = (await east.must(line)).trim();
+  if (allowed !== "") life.fail("access", "a trial is not refused", `a trial may run ${allowed}`);
+  await shell.run("rm -r trial");
 }
 
 export const backupSteps: readonly Step[] = [
@@ -102,9 +148,22 @@ export const backupSteps: readonly Step[] = [
   },
   {
     name: "restore the cluster",
-    commands: ["backup restore"],
+    commands: ["backup restore", "backup take-over"],
     weight: 2,
     run: restoreCluster,
+  },
+  {
+    name: "run a trial beside the cluster",
+    commands: ["backup restore", "up"],
+    run: runTrial,
+  },
+  {
+    name: "drill a backup",
+    commands: ["backup drill"],
+    async run(life, dice) {
+      const { number } = pickBackup(life, dice);
+      await life.east.must(`cairn backup drill ${REPOSITORY} ${number} --timeout 60s`);
+    },
   },
   {
     name: "restore a bucket",

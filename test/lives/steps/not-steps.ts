@@ -22,7 +22,7 @@ export const NOT_STEPS: Readonly<Record<string, readonly string[]>> = {
   "It needs systemd. The mishaps and the experiment `node-install` run it.": list(
     "node install, node uninstall",
   ),
-  "It only writes systemd units around `backup create` and `backup prune`, which are steps.": [
+  "It only writes systemd units around `backup create`, `drill` and `prune`, which are steps.": [
     "backup schedule",
   ],
   "It runs the copier of `s3 cp` and `s3 sync`, which are steps.": list(

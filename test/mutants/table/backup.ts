@@ -17,6 +17,16 @@ const WIDE_DELETE = ["kv/current-rows", "each step of a wide delete"] as const;
 
 export const backupMutants: readonly Mutant[] = [
   {
+    name: "backup.takes-over-beside-old-cluster",
+    test: ["backup/succession", "a take-over is refused"],
+    edits: [["operations/restored/take-over", "sign !== null", "false"]],
+  },
+  {
+    name: "backup.trial-keeps-public-address",
+    test: ["backup/settings", "destinations wait for the take-over"],
+    edits: [["entry.isOutward && isTrial", "false"]],
+  },
+  {
     name: "backup.first-read-charged-for-waiting",
     test: ["volume/nbd-waiting", "a client has ten seconds"],
     edits: [["!this.isHeld", "true"]],

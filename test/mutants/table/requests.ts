@@ -44,7 +44,11 @@ export const requestMutants: readonly Mutant[] = [
     '«operation !== "DeleteObjects"» ||',
     "true",
   ]),
-  bug("proxies-not-restored", "lines", "a restore keeps", ['«name === "listen.proxies"»', "false"]),
+  bug("proxies-not-restored", "lines", "a restore keeps", [
+    "backup/settings",
+    'owner === "cluster"',
+    '$& && name !== "proxies"',
+  ]),
   bug("crash-leaves-no-gap", "record", "a restart keeps", [
     "if («state?.isOpen ?? found.length > 0»)",
     "false",

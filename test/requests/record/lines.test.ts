@@ -119,11 +119,12 @@ test("doctor names a webhook that fails", () => {
 test("a restore keeps the proxies, also those of a later backup, and leaves the webhook out", () => {
   const config =
     '[listen]\nproxies = ["10.0.0.5"]\n[requests]\nreads = true\nwebhook = "https://logs.test/"\n';
-  const { settings, notes } = settingsToRestore({ config }, 3);
+  const place = { nodeCount: 3, hosts: [], isTrial: false };
+  const { settings, notes } = settingsToRestore({ config }, place);
   expect(settings).toEqual({ listen: { proxies: ["10.0.0.5"] }, requests: { reads: true } });
-  expect(notes).toEqual(["these settings are not restored: requests.webhook"]);
+  expect(notes).toEqual(["these settings wait for `cairn backup take-over`: requests.webhook"]);
   const earlier = withLaterProtection({ config: "[listen]\n" }, { config });
-  expect(settingsToRestore(earlier, 3).settings).toEqual({ listen: { proxies: ["10.0.0.5"] } });
+  expect(settingsToRestore(earlier, place).settings).toEqual({ listen: { proxies: ["10.0.0.5"] } });
 });
 
 test("a change whose outcome is unknown stays among the changes, with each of its objects", async () => {

@@ -12,8 +12,9 @@ import type { ErrorCode } from "../../base/errors.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { sizeText } from "../../base/text.ts";
+import { writeSeeds } from "../../config/auto-tls-files.ts";
 import { CLUSTER_FILE, type Cluster } from "../../config/cluster-file.ts";
-import { replaceSecret, SECRET_FILE } from "../../config/cluster-secret.ts";
+import { ensureSecret, replaceSecret, SECRET_FILE } from "../../config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../../config/config.ts";
 import { createSeedFile, readSeedFile } from "../../config/identity-file.ts";
 import { markNotStarted } from "../../config/not-started.ts";
@@ -31,11 +32,13 @@ import { planRestoreCommit } from "../../node/directory/recover.ts";
 import type { Disk } from "../../node/store/disk.ts";
 import { openDisk } from "../../node/store/disk.ts";
 import { markRestored } from "../../node/store/restored.ts";
+import { authoritySeedsOf } from "../../operations/authority.ts";
 import { lockFile } from "../../os/lock.ts";
 import { FS_METADATA_NAMES, makeDurableFolder } from "../../os/make-folder.ts";
 import { CONFIG_LIMIT, readText } from "../../os/read-whole.ts";
 import { replaceFile } from "../../os/replace-file.ts";
 import { fileError } from "../../os/write-file.ts";
+import { authorityIn } from "../../paxos/services/authority.ts";
 import { type LogHold, putLogHold } from "../../paxos/services/log-hold.ts";
 import { LOG_KIND_KEYS } from "../../paxos/services/log-kind.ts";
 import { storedView } from "../../paxos/services/view.ts";
@@ -43,7 +46,7 @@ import { KEPT_FOLDER } from "../../s3/api/access/kept-names.ts";
 import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
 import { nextRowKey, S3Rows } from "../../s3/metadata/rows.ts";
 import { chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
-import type { Keyring } from "../../s3/policy/keys.ts";
+import { Keyring } from "../../s3/policy/keys.ts";
 import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../../store/os/file-system.ts";
 import { hasPrefix } from "../chunk-list.ts";
@@ -64,7 +67,8 @@ import { RestoreJournal } from "./journal.ts";
 import type { EndedAccess } from "./later-backups.ts";
 import { withIsolatedCluster } from "./private-run.ts";
 import { type RestartedAudit, restartAudits } from "./restart-audits.ts";
-import { restoreVolume } from "./volume.ts";
+import { planSuccession, putSuccession, rotateForTrial, type Succession } from "./succession.ts";
+import { restoreVolume, savedBytesOf } from "./volume.ts";
 
 const LOCK_FILE = "lock.restore";
 const JOURNAL_FILE = "journal";
@@ -107,6 +111,10 @@ export type RestoreOptions = LaterBackups & {
   readonly hold: LogHold | null;
   /** Makes the log a new one, with this origin and a random key. */
   readonly newOrigin?: string | undefined;
+  /** Whether the log has another key than in the repository. */
+  readonly hasNewKey?: boolean;
+  /** Without it, the cluster is a trial. */
+  readonly succession?: Succession;
   readonly timeoutMs: number;
   readonly progress: BackupProgress;
 };
@@ -158,6 +166,9 @@ export async function restoreCluster(
   const built = async (): Promise<string[]> =>
     (await readdir(work)).filter((name) => name !== LOCK_FILE);
   const { nodeCount, hosts, placed, newOrigin, hold, logLine } = options;
+  const succession =
+    options.succession ??
+    (await planSuccession(backup, [], { asksForTrial: true, hasMachines: false }));
   const publishedRoot = options.published?.head.root.toHex();
   const what = {
     manifest: backup.manifest,
@@ -168,6 +179,7 @@ export async function restoreCluster(
     newOrigin,
     publishedRoot,
     hold,
+    isTrial: succession.trialReason !== null,
     later: options.later?.map(({ number }) => number),
   };
   const journal: Journal = await RestoreJournal.open(join(work, JOURNAL_FILE), what);
@@ -177,7 +189,7 @@ export async function restoreCluster(
     if (journal.isEmpty)
       for (const name of await built()) await rm(join(work, name), { recursive: true });
     else logLine(`going on with the unfinished restore of backup ${backup.number}`);
-    const restored = await build(backup, { work, journal }, options);
+    const restored = await build(backup, { work, journal, succession }, options);
     await journal.withdraw();
     await markDisks(restored);
     const isLast = (name: string): number => Number(name === CLUSTER_FILE);
@@ -213,7 +225,11 @@ async function markDisks({ nodes }: RestoredCluster): Promise<void> {
   await markRestored(disks);
 }
 
-type Building = { readonly work: string; readonly journal: Journal };
+type Building = {
+  readonly work: string;
+  readonly journal: Journal;
+  readonly succession: Succession;
+};
 
 async function build(
   backup: OpenBackup,
@@ -221,9 +237,14 @@ async function build(
   options: RestoreOptions,
 ): Promise<RestoredCluster> {
   const { manifest } = backup;
-  const { work, journal } = building;
+  const { work, journal, succession } = building;
   const hosts = options.placed?.map(({ peer }) => peer.host) ?? options.hosts ?? null;
-  const carried = settingsToRestore(manifest, options.nodeCount, hosts);
+  const carried = settingsToRestore(manifest, {
+    nodeCount: options.nodeCount,
+    hosts,
+    isTrial: succession.trialReason !== null,
+    isNewLog: options.newOrigin !== undefined || options.hasNewKey === true,
+  });
   const step = journal.step("created");
   const created = step.position ?? (await createNodes(manifest, carried, { ...options, work }));
   if (step.position === undefined) await step.save(created);
@@ -232,7 +253,8 @@ async function build(
       await replaceFile(join(dir, CONFIG_FILE), created.configs[at] ?? "", 0o600);
   const nodes = await Promise.all(created.nodes.map(({ dir }) => loadNode(dir)));
   const version =
-    journal.step("version").position ?? (await fillDisks(backup, nodes, building, options));
+    journal.step("version").position ??
+    (await fillDisks(backup, nodes, { ...building, ...carried }, options));
   const [first] = nodes;
   invariant(first !== undefined, "a cluster has a node");
   const { vkey } = created;
@@ -304,7 +326,7 @@ async function createNodes(
 async function fillDisks(
   { blobs, manifest }: OpenBackup,
   nodes: readonly NodeConfig[],
-  { work, journal }: Building,
+  { work, journal, succession, outward }: Building & Pick<RestoredSettings, "outward">,
   options: RestoreOptions,
 ): Promise<number> {
   const { progress, logLine, published, hold } = options;
@@ -336,10 +358,12 @@ async function fillDisks(
   if (hold !== null) logRows.push(putLogHold(hold));
   const { ops, restarted } = await restartAudits(manifest, primary, progress("audits"));
   await journal.step("audits").save(restarted);
-  const closing = await closeAccess(primary.disk, manifest, options);
+  const closing = await closeAccess(primary, manifest, succession, options);
+  const { keyring } = closing;
+  const restored = putSuccession(succession, outward, keyring);
   await journal.step("ended").save(closing.ended);
   const { batch, version, isFromClock } = withSnapshot(primary.disk, (snap) =>
-    planRestoreCommit(primary, snap, [...logRows, ...layouts.summaryOps(snap)]),
+    planRestoreCommit(primary, snap, [...logRows, ...layouts.summaryOps(snap), restored]),
   );
   if (!isFromClock)
     logLine(
@@ -347,11 +371,13 @@ async function fillDisks(
     );
   // This write is not idempotent, so a restore that is interrupted here must start over.
   await journal.withdraw();
-  const { keyring } = closing;
-  if (keyring !== null)
-    for (const { dir } of nodes) await replaceSecret(dir, keyring.secret, keyring.older);
+  for (const { dir } of nodes) await replaceSecret(dir, keyring.secret, keyring.older);
   for (const { disk } of opened)
     await disk.write({ db: "replicated", batch: [...ops, ...closing.ops, ...batch] });
+  // Without these files, a node would begin with the authority of its newest secret.
+  const authority = withSnapshot(primary.disk, (snap) => authorityIn(storedView(snap)));
+  if (primary.tls?.auto != null)
+    for (const { dir } of nodes) await writeSeeds(dir, authoritySeedsOf(authority, keyring));
   await journal.step("version").save(version);
   return version;
 }
@@ -361,20 +387,23 @@ function withSnapshot<T>(disk: Disk, read: (snap: Snapshot) => T): T {
   return read(snap);
 }
 
-/** Plans the writes by which the access that later backups know as ended stays so. */
+/** Plans the writes by which the access that later backups know as ended stays so, and a trial gets its own secret. */
 async function closeAccess(
-  disk: Disk,
+  { disk, dir }: { readonly disk: Disk; readonly dir: string },
   manifest: Manifest,
+  { trialReason }: Succession,
   later: LaterBackups,
 ): Promise<{
   readonly ops: readonly Op[];
   readonly ended: readonly EndedAccess[];
-  readonly keyring: Keyring | null;
+  readonly keyring: Keyring;
 }> {
   using snap = disk.snapshot();
   const rows = new S3Rows(storedView(snap), manifest.store.version);
-  const closed = await closeCluster(rows, manifest, later);
-  return { ...closed, ops: rows.ops() };
+  const { ended, keyring: saved } = await closeCluster(rows, manifest, later);
+  const kept = saved ?? new Keyring(ensureSecret(dir));
+  const keyring = trialReason === null ? kept : rotateForTrial(rows, kept);
+  return { ended, keyring, ops: rows.ops() };
 }
 
 /** The pieces of the chunks that the restored store names. */
@@ -411,13 +440,10 @@ async function fillVolumes(
   const space = spaceOf(cluster.dir);
   // The space that the volumes need. It overestimates if they hold zeros, so it is used only to explain
   // a failure: a mirror on a full disk just drops out.
-  const wantedBytes = manifest.volumes.reduce((sum, { layers, sizeBytes, mirrors }) => {
-    const bytes = Math.min(
-      sizeBytes,
-      layers.reduce((all, layer) => all + layer.bytes, 0),
-    );
-    return sum + bytes * Math.min(mirrors, options.nodeCount);
-  }, diskReserveOf(space));
+  const wantedBytes = manifest.volumes.reduce(
+    (sum, volume) => sum + savedBytesOf(volume) * Math.min(volume.mirrors, options.nodeCount),
+    diskReserveOf(space),
+  );
   await withIsolatedCluster(cluster, async (running) => {
     for (const volume of manifest.volumes)
       await restoreVolume(

@@ -1,7 +1,7 @@
 /**
  * Runs a restored cluster on this machine for a while, before anybody else can use it. Its nodes get
- * temporary settings: loopback ports, a token of their own, and neither NBD nor S3. No client can
- * renew a lease meanwhile, so none expires.
+ * temporary settings: loopback ports, a token of their own, no NBD, and S3 only on request. They run as a
+ * trial, so no variable of the shell makes them send anything. No lease and no object expires meanwhile.
  */
 import { join } from "node:path";
 import { type ClientCluster, resolveCluster } from "../../client/cluster.ts";
@@ -19,8 +19,10 @@ import { replaceFile } from "../../os/replace-file.ts";
 export async function withIsolatedCluster(
   cluster: Cluster,
   work: (running: ClientCluster) => Promise<void>,
+  { servesS3 = false, needsLog = false } = {},
 ): Promise<void> {
-  const ports = await findFreePorts(3 * cluster.nodes.length);
+  const ports = await findFreePorts(3 * cluster.nodes.length + Number(servesS3));
+  const s3 = { host: LOOPBACK_HOST, port: ports.at(-1) ?? 0 };
   const nodes = cluster.nodes.map((node, at) => ({
     ...node,
     ...endpointsOn(LOOPBACK_HOST, ports.slice(3 * at)),
@@ -36,14 +38,14 @@ export async function withIsolatedCluster(
       origin: merge.origin,
       logKey: merge.logPublicKey,
       self,
-      listen: { peer, admin, log },
+      listen: { peer, admin, log, ...(servesS3 && self === nodes[0]?.id && { s3 }) },
       adminToken,
       members: members.map((member, at) => ({
         ...member,
         ...endpointsOn(LOOPBACK_HOST, ports.slice(3 * at)),
       })),
       knobs: {},
-      settings: { listen: { logToken } },
+      settings: { cluster: { trial: true }, listen: { logToken } },
     });
   }
   const processes = new ClusterProcesses(
@@ -57,7 +59,7 @@ export async function withIsolatedCluster(
       logLine: () => {},
     },
   );
-  await processes.start({ needsLog: false });
+  await processes.start({ needsLog });
   try {
     await work(await resolveCluster(nodes[0]?.dir));
   } finally {

@@ -141,6 +141,13 @@ export async function restoreVolumeLive(
   await restoreSchedule(client, saved);
 }
 
+/** The most data that a saved volume can have. */
+export const savedBytesOf = ({ layers, sizeBytes }: SavedVolume): number =>
+  Math.min(
+    sizeBytes,
+    layers.reduce((sum, layer) => sum + layer.bytes, 0),
+  );
+
 /** Whether a volume comes back as new. It may have been formatted and used before its data was saved. */
 export const isRestoredAsNew = ({ claim, layers }: SavedVolume): boolean =>
   claim?.wasNew === true && layers.every(({ bytes }) => bytes === 0);

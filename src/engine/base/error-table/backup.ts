@@ -32,6 +32,13 @@ export const backupErrors = {
     "a file of the backups is damaged or missing",
     "`cairn backup verify` shows which backups are intact; docs/backup.md says how to go on",
   ),
+  BACKUP_DIFFERS: row(
+    7,
+    500,
+    false,
+    "a restored backup does not give back what was saved",
+    "run `cairn backup create --full`, and drill the new backup; keep the earlier ones until that passes",
+  ),
   SNAPSHOT_DAMAGED: row(
     7,
     500,

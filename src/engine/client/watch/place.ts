@@ -5,7 +5,12 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../base/errors.ts";
 import { belowFloorError } from "../../operations/floor.ts";
-import { BUCKET_HEADER, HISTORY_HEADER, PEER_HEADER } from "../../s3/metadata/feed/copies.ts";
+import {
+  BUCKET_HEADER,
+  HISTORY_HEADER,
+  PEER_HEADER,
+  TRIAL_HEADER,
+} from "../../s3/metadata/feed/copies.ts";
 import type { BucketPrefix } from "../copier/bucket.ts";
 import { listBuckets, listVersions } from "../copier/listing.ts";
 import type { RemoteObject } from "../copier/remote-copy.ts";
@@ -23,6 +28,8 @@ export type WatchedPlace = PlaceAddress & {
   readonly identity: string | null;
   /** A text that changes when a Cairn is restored, or when another store's bucket is created again. Null if unknown. */
   readonly history: string | null;
+  /** Set if the bucket is in a trial restore. */
+  readonly isTrial?: true;
 };
 
 /** Ends what a copy is doing, so that it looks at both buckets again and goes on from the stored cursor. */
@@ -37,7 +44,14 @@ export async function openPlace({ client, bucket, prefix }: PlaceAddress): Promi
   const identity = head[BUCKET_HEADER]?.toString() ?? null;
   const history = identity === null ? await creationOf(client, bucket) : head[HISTORY_HEADER];
   if (history === undefined) throw belowFloorError(`the node that serves the bucket ${bucket}`);
-  return { client, bucket, prefix, identity, history: history?.toString() ?? null };
+  return {
+    client,
+    bucket,
+    prefix,
+    identity,
+    history: history?.toString() ?? null,
+    ...(TRIAL_HEADER in head && { isTrial: true }),
+  };
 }
 
 /** The bucket's creation date, or null. A copy must work where the store's root is refused, or is a web page. */

@@ -50,6 +50,13 @@ export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
       "USAGE",
       "--watch needs a source in Cairn; `cairn s3 import URL` catches up with any other store",
     );
+  // A trial's buckets pass for the real ones, so its copy would take their subscription.
+  if (source.isTrial || target.isTrial)
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `the ${source.isTrial ? "source" : "target"} is in a trial restore, which takes part in no watched copy`,
+      { hint: "if it replaces the old cluster, run `cairn backup take-over` there first" },
+    );
   // A read behind a load balancer must not be older than the change that caused it.
   for (const { client } of [source, target])
     client.commonHeaders = {

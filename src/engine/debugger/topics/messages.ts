@@ -116,6 +116,7 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "cluster.place": "A node asks to record the zones and capacities of members.",
   "cluster.settings": "A member stores the next version of the settings that all nodes share.",
   "cluster.reserve": "A drain asks to reserve a member for a stop, unless another one is reserved.",
+  "cluster.restored": "A restored cluster takes over, or encrypts its saved settings again.",
   "cluster.authority": "An operator begins or finishes a rotation of the cluster's TLS authority.",
   "log.resume": "An operator lets a restored log sign again.",
   "log.pledge":

@@ -106,6 +106,7 @@ export class DaemonState {
       reads: this.reads,
       dataDisks: this.dataDisks,
       minio: options.minio,
+      keepsExpired: options.keepsLeases === true,
       presets: new PresetApplier(options, this.events),
       health: () => this.health(),
       log: () => this.services?.logPort ?? null,

@@ -81,6 +81,7 @@ export type S3Hooks = {
   readonly dataDisks: DataDisks;
   readonly presets: PresetApplier;
   readonly minio: GatewayOptions["minio"];
+  readonly keepsExpired: boolean;
   health(): Health;
   /** Returns access to the log, or null until the log is open. */
   log(): LogPort | null;
@@ -265,6 +266,7 @@ export class S3Host {
     const ends = this.openLanes().openChunks(forLanes, fail);
     const table: S3Node = new S3Node(deps, ends);
     table.logAccess = hooks.logAccess;
+    table.keepsExpired = hooks.keepsExpired;
     table.feed.logLine = (text) => hooks.logLine(text);
     this.deps = deps;
     this.table = table;

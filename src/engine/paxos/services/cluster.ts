@@ -44,6 +44,7 @@ import {
 import { bootNumberOf, putReservation, reservationIn } from "../cluster/reservation.ts";
 import { decideAuthority } from "./authority.ts";
 import type { PaxosCommand } from "./command.ts";
+import { decideRestored } from "./restored.ts";
 import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";
 import { decideSettings } from "./settings-row.ts";
 import type { View } from "./view.ts";
@@ -67,6 +68,7 @@ type Write =
       | "cluster.place"
       | "cluster.reserve"
       | "cluster.authority"
+      | "cluster.restored"
     >;
 
 const isWrite = (body: WireRequest): body is Write =>
@@ -81,6 +83,7 @@ const isWrite = (body: WireRequest): body is Write =>
   body.kind === "cluster.place" ||
   body.kind === "cluster.reserve" ||
   body.kind === "cluster.authority" ||
+  body.kind === "cluster.restored" ||
   body.kind === "cluster.invite";
 
 export const clusterService: PaxosService = {
@@ -110,6 +113,7 @@ export const clusterService: PaxosService = {
     if (body.kind === "cluster.place") return place(body, map, view, version);
     if (body.kind === "cluster.reserve") return reserve(body, map, view);
     if (body.kind === "cluster.authority") return decideAuthority(body, view, mapAnswer(map));
+    if (body.kind === "cluster.restored") return decideRestored(body, view, mapAnswer(map));
     return forget(body.id, map, view);
   },
   read: (_, view) => mapAnswer(mapOf(view)),
@@ -137,6 +141,8 @@ function keysOf(body: Write): Uint8Array[] {
       return [replicatedKeys.boot(body.id)];
     case "cluster.authority":
       return [replicatedKeys.authority()];
+    case "cluster.restored":
+      return [replicatedKeys.restored()];
     case "cluster.reserve":
       return [replicatedKeys.reservation(), replicatedKeys.boot(body.id)];
     case "cluster.renew":

@@ -11,6 +11,7 @@ import { sha256 } from "../../base/sha256.ts";
 import { type RowSpan, rowsUnder } from "../../paxos/services/large-read.ts";
 import { logKindIn } from "../../paxos/services/log-kind.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../../paxos/services/overlay.ts";
+import { restoredIn } from "../../paxos/services/restored.ts";
 import { overlaid, type View } from "../../paxos/services/view.ts";
 import { prefixEnd } from "../../store/keys.ts";
 import { lastJumpOf } from "../../store/versions.ts";
@@ -79,6 +80,11 @@ export class S3Rows {
   /** Whether the cluster's log is a Rekor log, which takes no audit records. */
   isLogRekor(): boolean {
     return logKindIn(this.view).isRekor;
+  }
+
+  /** Whether the cluster is a trial restore, which takes part in no watched copy. */
+  isTrial(): boolean {
+    return restoredIn(this.view)?.isTrial === true;
   }
 
   /** A number for the cluster's history, which changes with each restore or recovery. It is 0 before the first. */

@@ -54,7 +54,10 @@ function dataKeyIn<Row extends { readonly encryption: Encryption | null }>(
 }
 
 /** Sets the cluster secret. The former root key becomes an ordinary key, unless it is revoked. */
-export function setSecret({ rows, timeMs }: MetadataTxn, command: CommandOf<"set-secret">): void {
+export function setSecret(
+  { rows, timeMs }: Pick<MetadataTxn, "rows" | "timeMs">,
+  command: CommandOf<"set-secret">,
+): void {
   const { replaces, oldRoot } = command;
   if ((rows.get(rowKeys.secret(), secretRow)?.id ?? null) !== replaces)
     throw new LeaderRefusal("PreconditionFailed");

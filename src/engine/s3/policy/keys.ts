@@ -123,14 +123,15 @@ export const rootCredentials = (clusterSecret: Uint8Array): S3Credentials =>
 export const secretIdOf = (clusterSecret: Uint8Array): string =>
   deriveFromSecret(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
 
-/** The kind of value that the keyring encrypts: an access key's secret, a data key, a session, an issuer's secrets, or a setting. */
-export type SealPurpose = "access" | "data" | "session" | "issuer" | "setting";
+/** The kind of value that the keyring encrypts: an access key's secret, a data key, a session, an issuer's secrets, a setting, or a restore's saved settings. */
+export type SealPurpose = "access" | "data" | "session" | "issuer" | "setting" | "restore";
 const SEALING = {
   access: "cairn s3 key sealing",
   data: "cairn s3 data key sealing",
   session: "cairn s3 session sealing",
   issuer: "cairn s3 issuer sealing",
   setting: "cairn setting sealing",
+  restore: "cairn restore sealing",
 } as const;
 
 /** Encrypts stored keys under the current cluster secret, and decrypts them with it or an earlier secret. */

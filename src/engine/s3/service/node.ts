@@ -98,6 +98,8 @@ export class S3Node {
   readonly mover: ChunkMover;
   /** Whether this node has closed its S3 port, because it is the leader and only followers are to serve S3. */
   isWithdrawn = false;
+  /** Whether lifecycle rules wait, as they do while a restore or a drill runs this node. */
+  keepsExpired = false;
   private leadsSinceMs = 0; // when this node started, or last saw that it was not the leader
   private startedMs = 0;
   private collectedMs = 0; // when the last periodic collection began
@@ -402,7 +404,7 @@ export class S3Node {
   }
 
   private *expireAtLeader(): Task<void> {
-    if (this.deps.leader() !== this.deps.self) return;
+    if (this.keepsExpired || this.deps.leader() !== this.deps.self) return;
     yield* runExpiry(
       this.deps,
       this.clock,

@@ -73,6 +73,7 @@ export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> 
   descriptors: { limit: 0, clients: 0, clientsMax: 0 },
   secret: { id: null, isAgreed: true, isWrong: false, unreadableKeys: 0 },
   backup: null,
+  isTrial: undefined,
   disks: node.disks.status(),
   isFinalized: node.finalizer.status(),
   run: node.run,

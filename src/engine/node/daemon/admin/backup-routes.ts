@@ -22,6 +22,7 @@ import { readBarrier } from "../../../s3/chunks/deps.ts";
 import type { ChunkSpan } from "../../../s3/chunks/transfer/reader.ts";
 import { clientCaText } from "../../http/certificate.ts";
 import type { DaemonState } from "../state.ts";
+import { isTrial, takeOverRoute } from "./take-over-route.ts";
 
 /** How long a backup keeps garbage collection paused after it last renewed the pause. */
 export const GC_PAUSE_MS = 60_000;
@@ -57,6 +58,7 @@ export class BackupRoutes {
       return this.parts.s3.readSpans(spans).then(bytesAnswer);
     },
     "POST /backup/secrets": () => this.secrets(),
+    "POST /backup/take-over": ({ body }) => takeOverRoute(this.parts, body.isDryRun === true),
     "POST /backup/done": ({ body }) => this.done(body.ageMs),
   };
 
@@ -125,6 +127,7 @@ export class BackupRoutes {
       config: await portableConfig(config.node),
       witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
       clientCa: await clientCaText(config.node.tls),
+      isTrial: isTrial(this.parts),
     };
   }
 

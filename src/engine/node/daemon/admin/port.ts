@@ -78,6 +78,7 @@ import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { settingsPartsOf } from "./member-routes.ts";
+import { isTrial } from "./take-over-route.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
 import { listWaiting, longWaits } from "./waiting-route.ts";
 
@@ -151,6 +152,7 @@ export function adminView(parts: DaemonState): AdminView {
       ...clients.status(),
       secret: s3.secret.status(),
       backup: backups.status(),
+      isTrial: isTrial(parts) || undefined,
       disks: parts.dataDisks.status(),
       isFinalized: parts.isClosing ? null : (parts.services?.finalizer.status() ?? null),
       run: parts.boot,

@@ -23,6 +23,7 @@ import { TermDriver } from "../../log/term-driver.ts";
 import { SettingsService } from "../../settings/service.ts";
 import { Volumes } from "../../volume/volumes.ts";
 import { startAuthorityChore } from "../admin/authority-routes.ts";
+import { startTakeOverChore } from "../admin/take-over-route.ts";
 import { volumeTokenJudge } from "../admin/volume-tokens.ts";
 import { startFormatChores, startUpkeepChores } from "../cluster-chores.ts";
 import { compactorOf, startCompactionChore } from "../compaction-chore.ts";
@@ -131,6 +132,7 @@ function followCluster(
   const reservations = new Reservations({ ...nodeParts, isReady: () => daemon.health().ready });
   const stopNotice = new StopNotice(nodeParts);
   lifecycle.defer(startAuthorityChore(daemon, nodeParts, events));
+  lifecycle.defer(startTakeOverChore(daemon, nodeParts));
   lifecycle.defer(startUpkeepChores(reservations, log, events));
   return { zones, reservations, stopNotice };
 }

@@ -24,6 +24,7 @@ import { leaf, xmlResponse } from "../body/xml.ts";
 import { corsHeaders } from "../buckets/cors.ts";
 import { findBucket, perform, S3Call } from "../call.ts";
 import { startDownload } from "../data/object-data.ts";
+import { refuseCopyOfTrial } from "../events/copies.ts";
 import { keepAttributes } from "../objects/replacement.ts";
 import { routeOf, type S3Route } from "../routes.ts";
 
@@ -64,6 +65,7 @@ export function* answerByRoute(
     yield* admit(call, route, target);
     // Nothing waits between the check and the operation's first read: both see one version.
     if (!isAllowed(call, route)) throw new DeniedByRule(call);
+    refuseCopyOfTrial(call);
     refuseUnsupported(call.request, route.conditions);
     const response = yield* perform(route.run, call);
     if (response.download !== undefined)

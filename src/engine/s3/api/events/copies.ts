@@ -14,6 +14,7 @@ import {
   markIn,
   markOf,
   PEER_HEADER,
+  TRIAL_HEADER,
   UNSENT_HEADER,
   UNSENT_PARAMETER,
   WATCHER_COUNT_HEADER,
@@ -24,6 +25,7 @@ import {
 import { feedOf } from "../../metadata/feed/read.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
+import { S3Error } from "../../protocol/errors.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
 
@@ -43,6 +45,12 @@ function watcherHeaders(call: S3Call): Record<string, string> {
   };
 }
 
+/** Refuses a copy that was running when a trial got its address. A new one stops at the bucket's headers. */
+export function refuseCopyOfTrial(call: S3Call): void {
+  if (call.headers.get(PEER_HEADER) && call.read((rows) => rows.isTrial()))
+    throw new S3Error("AccessDenied", "A trial restore takes part in no watched copy.");
+}
+
 export function bucketHeadersForCopy(call: S3Call): Record<string, string> | null {
   const [peer, key] = [call.headers.get(PEER_HEADER), call.query.get(UNSENT_PARAMETER)];
   if (peer === undefined) return null;
@@ -50,6 +58,7 @@ export function bucketHeadersForCopy(call: S3Call): Record<string, string> | nul
   const watchers = watcherHeaders(call);
   return call.read((rows) => ({
     ...watchers,
+    ...(rows.isTrial() && { [TRIAL_HEADER]: "true" }),
     ...identityHeaders(rows, bucket),
     [ELSEWHERE_HEADER]: String(isSentElsewhere(rows, bucket, peer, key ?? "")),
     ...(key !== undefined && { [UNSENT_HEADER]: String(hasUnsentChange(rows, bucket, peer, key)) }),

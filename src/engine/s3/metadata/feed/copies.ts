@@ -16,6 +16,8 @@ export const PEER_HEADER = "x-cairn-peer";
 export const BUCKET_HEADER = "x-cairn-bucket";
 /** The history of the cluster that answers. In a request it is that of the copy's source. */
 export const HISTORY_HEADER = "x-cairn-history";
+/** The header by which a trial restore says that it is one. */
+export const TRIAL_HEADER = "x-cairn-trial";
 export const WRITTEN_HEADER = "x-cairn-written-ms";
 export const UNSENT_HEADER = "x-cairn-unsent";
 export const COPIES_BACK_HEADER = "x-cairn-copies-back";
