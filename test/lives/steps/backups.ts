@@ -96,9 +96,10 @@ async function runTrial(life: Life, dice: Dice): Promise<void> {
   const refused = [
     "cairn backup take-over --yes",
     `cairn backup create ${REPOSITORY}`,
+    // A copy that is not refused runs until its time is over.
     ...(west !== null && saved.buckets.has("docs")
       ? [
-          `AWS_ACCESS_KEY_ID=${west.root.accessKey} AWS_SECRET_ACCESS_KEY=${west.root.secretKey} timeout 60 cairn s3 sync s3://docs ${west.url("s3")}/docs --delete --watch`,
+          `AWS_ACCESS_KEY_ID=${west.root.accessKey} AWS_SECRET_ACCESS_KEY=${west.root.secretKey} timeout 60 cairn s3 sync s3://docs ${west.url("s3")}/docs --delete --watch >&2; [ $? = 124 ]`,
         ]
       : []),
   ];
