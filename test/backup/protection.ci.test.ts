@@ -90,7 +90,7 @@ test.skipIf(lacksTools)(
     );
     expect(
       await bench.attempt("timeout 20 cairn node run --dir real/a --config chart.toml"),
-    ).toMatchObject({ status: 2, stderr: expect.stringContaining("removes tls.cert") });
+    ).toMatchObject({ status: 2, stderr: expect.stringContaining("it has no TLS") });
 
     await bench.run("cairn backup restore backups --dir trial --nodes 3");
     const trust = "--cacert trial/a/tls-auto/ca-cert.pem";

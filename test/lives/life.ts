@@ -41,6 +41,8 @@ export type Backup = {
   readonly notes: Notes;
   readonly seen: Seen;
   readonly hasWest: boolean;
+  /** Whether it records that the cluster was sealed. */
+  readonly isSealed: boolean;
 };
 
 export class Life {

@@ -26,6 +26,10 @@ export type Machine = {
   hasDataDisk: boolean;
   isUp: boolean;
   isFull: boolean;
+  /** Whether no node has started on its disk yet. */
+  isNew: boolean;
+  /** Whether its line names the website port. A replaced node gets that back without. */
+  namesWebsite: boolean;
 };
 
 /** The access that the settings of every node declare. */
@@ -104,6 +108,8 @@ export class Site {
       hasDataDisk: false,
       isUp: false,
       isFull: false,
+      isNew: true,
+      namesWebsite: true,
     };
     this.machines.push(machine);
     await this.replaceDisks(machine);
@@ -120,6 +126,7 @@ export class Site {
     await this.must(`disk ${machine.id}${machine.hasDataDisk ? `; disk ${machine.id}.data` : ""}`);
     machine.dir = machine.id;
     machine.isFull = false;
+    machine.isNew = true;
   }
 
   /** Starts the nodes, and waits until all that run serve. */
@@ -127,12 +134,31 @@ export class Site {
     const variables = `${this.name}=(${this.variables()})`;
     if (variables !== this.variablesLine) await this.shell.run(variables);
     this.variablesLine = variables;
-    for (const machine of machines) {
+    for (const machine of machines.toSorted((a, b) => Number(a.isNew) - Number(b.isNew))) {
+      if (machine.isNew && this.sealKey !== null && (await this.keepsProtections()))
+        await this.mustNeedSealKey(machine);
       await this.shell.run(`start ${machine.id} ${this.startLine(machine)}`);
-      machine.isUp = true;
+      [machine.isUp, machine.isNew] = [true, false];
       this.startCount++;
     }
     await this.serves();
+  }
+
+  /** Whether the binary keeps a cluster's protections and ports, which 0.10.0 does not. */
+  async keepsProtections(): Promise<boolean> {
+    return !(await this.shell.ask("cairn --version")).stdout.includes(" 0.10.");
+  }
+
+  /** A new disk is first started by the line of the first installation, which has no seal key. */
+  private async mustNeedSealKey(machine: Machine): Promise<void> {
+    const line = this.startLine(machine).replace(/ cairn /, ` ${this.sealVariable}= cairn `);
+    const ran = await this.shell.run(`timeout 40 ${line}`);
+    if (ran.status !== 2 || !ran.stderr.includes("its secrets are not sealed"))
+      throw new Stuck(`${machine.id} is not refused without a seal key: ${errorLineOf(ran)}`);
+  }
+
+  private get sealVariable(): string {
+    return this.style === "server" ? "MINIO_KMS_SECRET_KEY_FILE" : "CAIRN_SEAL_KEY_FILE";
   }
 
   async serves(): Promise<void> {
@@ -193,7 +219,8 @@ export class Site {
 
   private startLine(machine: Machine): string {
     const { name, host, id, dir, zone, hasDataDisk } = machine;
-    const variables = `"\${${this.name}[@]}" CAIRN_WEBSITE_PORT=${host}:${PORTS.website}`;
+    const website = machine.namesWebsite ? ` CAIRN_WEBSITE_PORT=${host}:${PORTS.website}` : "";
+    const variables = `"\${${this.name}[@]}"${website}`;
     const nbd = `${host}:${PORTS.nbd}`;
     if (this.style === "server") {
       const usual = `CAIRN_LISTEN=${host} CAIRN_NBD_PORT=${nbd} CAIRN_SECRET_FILE=secret MINIO_BROWSER=off`;
@@ -220,12 +247,11 @@ export class Site {
       this.style === "server"
         ? ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"]
         : ["CAIRN_S3_ACCESS_KEY", "CAIRN_S3_SECRET_KEY"];
-    const seal = this.style === "server" ? "MINIO_KMS_SECRET_KEY_FILE" : "CAIRN_SEAL_KEY_FILE";
     const list = Array.from(buckets, ([name, isPublic]) => (isPublic ? `${name}:public` : name));
     const identities = shellQuote(JSON.stringify({ users: Object.fromEntries(users) }));
     return [
       ...(key === null ? [] : [`${user}=${key.accessKey} ${password}=${key.secretKey}`]),
-      ...(this.sealKey === null ? [] : [`${seal}=seal-key`]),
+      ...(this.sealKey === null ? [] : [`${this.sealVariable}=seal-key`]),
       ...(buckets.size === 0 ? [] : [`CAIRN_S3_BUCKETS=${list.join()}`]),
       ...(users.size === 0 ? [] : [`CAIRN_S3_IDENTITIES=${identities}`]),
     ].join(" ");

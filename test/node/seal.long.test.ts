@@ -9,6 +9,7 @@ import { loadNode } from "../../src/engine/config/config.ts";
 import { readSeedFile } from "../../src/engine/config/identity-file.ts";
 import { openText } from "../../src/engine/config/seal/texts.ts";
 import { sealKeyOfLine } from "../../src/engine/config/seal/words.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { rootCredentials } from "../../src/engine/s3/policy/keys.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { SECRET, SettingsCluster } from "../cluster/from-settings.ts";
@@ -27,6 +28,7 @@ const secrets: Record<string, string | Uint8Array> = {
   NEW_KEY,
   content: CONTENT.slice(0, 60),
 };
+let [websitePort, consolePort] = [0, 0];
 const inFolder = (name: string): string => join(cluster.bench.folder, name);
 const writeKeys = (...keys: string[]): void =>
   writeFileSync(inFolder("seal-key"), keys.join("\n"), { mode: 0o600 });
@@ -39,13 +41,10 @@ async function must(...words: string[]): Promise<string> {
 }
 
 /** `c` gets its key from a command. */
-function begin(name: string): void {
+function begin(name: string, more: Record<string, string> = {}): void {
   const file = inFolder("seal-key");
-  cluster.begin(
-    name,
-    NAMES,
-    name === "c" ? { "seal-key-command": `cat ${file}` } : { "seal-key-file": file },
-  );
+  const key = name === "c" ? { "seal-key-command": `cat ${file}` } : { "seal-key-file": file };
+  cluster.begin(name, NAMES, { ...key, ...more });
 }
 
 const healthy = (line: string) =>
@@ -96,7 +95,12 @@ async function readsBack(...where: string[]): Promise<void> {
 beforeAll(async () => {
   await cluster.reserve(NAMES);
   cluster.protection = {};
-  for (const name of NAMES) cluster.begin(name, NAMES);
+  [websitePort = 0, consolePort = 0] = await findFreePorts(2, [
+    cluster.port("a"),
+    cluster.port("c", 5),
+  ]);
+  const ports = { "website-port": String(websitePort), "console-port": String(consolePort) };
+  for (const name of NAMES) cluster.begin(name, NAMES, name === "c" ? ports : {});
   await healthy("not sealed on a, b, c");
   writeFileSync(inFolder("private"), CONTENT);
   await must("s3", "bucket", "create", "docs");
@@ -124,11 +128,28 @@ test("a running cluster is sealed one node at a time, and status and doctor name
   expect(stdout).toContain("is not sealed as other nodes are");
   expect(stdout).toContain("is on the same disk as its directory");
   await restart("b", `${sealedOn(KEY, "a, b")}; not sealed on c`);
-  // An empty node gets the secrets from a sealed member, and seals them from the first write on.
+  // An empty node gets no secret without a key.
   await cluster.loseDisk("c");
+  cluster.begin("c", NAMES);
+  await cluster.says("c", "c lacks a protection of its cluster, since its secrets are not sealed");
+  expect(secretsFoundIn(cluster.path("c"), secrets)).toEqual([]);
+  // With one, it seals them from the first write on. It gets back the port that is free.
+  await cluster.loseDisk("c");
+  const taken = Bun.listen({ hostname: "127.0.0.1", port: consolePort, socket: { data() {} } });
   begin("c");
-  await healthy(sealedOn(KEY, "a, b, c"));
+  await eventually(
+    () => run("status"),
+    ({ status, stdout }) => status !== 0 && stdout.includes("node c lacks listen.console"),
+    90_000,
+  ).finally(() => taken.stop(true));
   expect(cluster.output("c")).toMatch(/secrets sealed.*files=0/);
+  const site = await fetch(`https://127.0.0.1:${websitePort}/`, {
+    tls: { rejectUnauthorized: false },
+  });
+  expect(site.status).toBe(404);
+  await cluster.signal("c", "SIGTERM");
+  begin("c", { "console-port": "" });
+  await healthy(sealedOn(KEY, "a, b, c"));
   await readsBack("--cluster", cluster.path("a"));
 }, 300_000);
 
@@ -200,7 +221,12 @@ test("without the key, a copy of a directory neither joins nor decrypts, and a b
   expect(restore.status, restore.stderr).toBe(0);
   // A trial has a secret of its own, which opens the earlier ones.
   secrets["clusterSecret of the trial"] = readSecret(join(restored, "a")) as Uint8Array;
-  // A restored node can be sealed at its first start.
+  // A restored node must be sealed at its first start.
+  expect(restore.stderr).toContain("the cluster was sealed");
+  expect(await cluster.bench.run("up", "--data", restored, "--run", "true")).toMatchObject({
+    status: 2,
+    stderr: expect.stringContaining("its secrets are not sealed"),
+  });
   writeKeys(KEY);
   const fetching = `${cluster.bench.program[0]} s3 cp s3://docs/private ${inFolder("again")}`;
   const up = Bun.spawn([...cluster.bench.program, "up", "--data", restored, "--run", fetching], {

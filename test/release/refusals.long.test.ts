@@ -34,6 +34,7 @@ async function admit(format: number, release: number | undefined): Promise<strin
     listed: () => null,
     isPrimary: () => false,
     hasLogKey: () => true,
+    protections: () => [],
     ask({ kind }) {
       if (kind !== "cluster.read") changes.push(kind);
       return immediateTask(() => ({ kind: "cluster.is" }) as Answer);
@@ -42,7 +43,8 @@ async function admit(format: number, release: number | undefined): Promise<strin
     makeRoom: () => immediateTask(() => void changes.push("roles")),
   };
   const address = { peer: "d:1", admin: "d:2", log: "d:3" };
-  const applicant = { id, birth, ...publicKeysOf(new Uint8Array(32)), address, release };
+  const keys = publicKeysOf(new Uint8Array(32));
+  const applicant = { id, birth, ...keys, address, release, protection: { has: [], waives: [] } };
   const outcome = await toPromise(admitApplicant(admitter, applicant)).catch((error) =>
     error instanceof EngineError ? error.code : Promise.reject(error),
   );

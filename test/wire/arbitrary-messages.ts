@@ -197,6 +197,16 @@ const requestRows: Rows<WireRequest> = {
     ),
   },
   "cluster.settings": { version: fc.nat(), secretId: name, json: fc.uint8Array() },
+  "cluster.traits": {
+    id: name,
+    traits: fc.record({
+      birth: fc.uint8Array({ minLength: 8, maxLength: 8 }),
+      protections: list(name, 4),
+      settings: list(fc.record({ key: name, value: text(300) }), 3),
+      missing: list(fc.record({ key: name, value: text(300) }), 3),
+    }),
+  },
+  "cluster.protections": {},
   "cluster.reserve": { id: name, run: name },
   "cluster.restored": { saved: fc.option(fc.uint8Array({ maxLength: 64 })) },
   "cluster.authority": { next: fc.option(fc.record({ secretId: name, salt: name })) },
@@ -417,6 +427,7 @@ const answerRows: Rows<Answer> = {
   "paxos.recent": { ...paxosScope, from: u53, last: u53, batches: list(bytes(1_000), 1_024) },
   "paxos.result": { ...paxosScope, version: u53, body: bytes(1_000) },
   "paxos.version": { ...paxosScope, version: u53 },
+  "cluster.protected": { protections: list(name, 4) },
   "cluster.is": {
     version: u53,
     members: list(

@@ -19,7 +19,7 @@ import {
   type EmptyVariable,
   judgeEmptyVariables,
 } from "../../engine/operations/join/empty-variables.ts";
-import { mustKeepRestoredTls } from "../../engine/operations/join/protection.ts";
+import { waiversOf } from "../../engine/operations/join/protection.ts";
 import { parseEndpoint } from "../../engine/os/endpoint.ts";
 import { resolveDirOption } from "../../engine/os/make-folder.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
@@ -182,7 +182,6 @@ export async function startSettingsOf(typed: Options): Promise<StartSettings> {
   const { mergeConfigValues, parsePeers, readConfigValues, readStoredConfig } = await import(
     "../../engine/node/join/settings.ts"
   );
-  const { isNotStarted } = await import("../../engine/config/not-started.ts");
   const { listen, "secret-file": secretFile } = options;
   if (options.single && options.peers !== undefined)
     throw new EngineError(
@@ -214,11 +213,12 @@ export async function startSettingsOf(typed: Options): Promise<StartSettings> {
       .map(([section, table]) => ({ [section]: table }));
   const isClosed =
     options.hasNoConsole ||
+    options["console-port"] === "" ||
     (!options.console && /^(0|false)$/.test(variablesOf(options)["CAIRN_CONSOLE"] ?? ""));
   const closing = isClosed ? { listen: { console: undefined } } : {};
   // An empty option does not override a setting in the config file.
   const values = mergeConfigValues(...those(false), file, ...those(true), closing);
-  if (isNotStarted(dir)) mustKeepRestoredTls(await readStoredConfig(dir), file, values);
+  const emptied = Object.entries(typed).flatMap(([name, value]) => (value === "" ? name : []));
   return {
     dir,
     name: options.name === undefined ? null : nodeId(options.name),
@@ -229,6 +229,7 @@ export async function startSettingsOf(typed: Options): Promise<StartSettings> {
     ports: portsOf(isClosed ? { ...options, "console-port": undefined } : options),
     values,
     seal,
+    waivers: waiversOf(values, emptied),
     presetFiles: [options["s3-secret-key-file"], options["s3-identities-file"]].flatMap((path) =>
       path ? resolve(path) : [],
     ),

@@ -182,6 +182,8 @@ export const nodeStatus = {
     /** The state of the cluster's own TLS authority on this node, or null without `tls.auto`. */
     authority: optional(orNull(oneOf("provisional", "rotating", "settled"))),
   },
+  /** The settings that the member's former disk had and this one lacks, with their JSON values and their options. */
+  missingSettings: optional(list({ key: text, value: text, option: text })),
   descriptors: { limit: number, clients: number, clientsMax: number },
   secret: {
     id: orNull(text),

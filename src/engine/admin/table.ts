@@ -554,6 +554,7 @@ export const ROUTES = {
       witnessPolicy: optional(orNull(text)),
       clientCa: optional(orNull(text)),
       isTrial: someFlag,
+      protections: optional(texts),
     },
   },
   "POST /backup/take-over": {

@@ -194,6 +194,7 @@ async function save(
     config,
     differing,
     clientCa: clientCa ?? undefined,
+    protections: [...new Set(before.flatMap(({ protections = [] }) => protections))],
     ...(witnessPolicy && { witnessPolicy }),
   };
   return { time, cluster, ...settings, secret, store: rows.store, objects, log, volumes, skipped };

@@ -389,6 +389,11 @@ function localProblems(
         ? INODES_FIX
         : "delete files on that file system, or move the node to one with more inodes",
     );
+  for (const { key, value, option } of status?.missingSettings ?? []) {
+    const gist = `node ${node} lacks ${key}`;
+    const fix = `start it with --${option}, or give that up with an empty --${option}=`;
+    add("ports", gist, `${gist}, which was ${value} on its former disk; ${fix}`, fix);
+  }
   if (Date.parse(certificateExpires ?? "") <= time.getTime()) {
     const text = `the certificate of node ${node} expired at ${certificateExpires}`;
     add(

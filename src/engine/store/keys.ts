@@ -160,6 +160,8 @@ export const replicatedKeys = {
   memberKeys: (id: string) => utf8(`cluster/keys/${id}`),
   /** The addresses of a node that was added later, or a marker that it was removed. */
   memberAddress: (id: string) => utf8(`cluster/address/${id}`),
+  /** A member's protections and remembered settings (paxos/services/member-traits.ts). */
+  memberTraits: (id: string) => utf8(`cluster/traits/${id}`),
   /** The invitation that lets a node join with a particular disk. */
   invitation: (id: string) => utf8(`cluster/invited/${id}`),
   /** The member that a drain has reserved (paxos/cluster/reservation.ts). */

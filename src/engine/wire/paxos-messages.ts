@@ -118,6 +118,17 @@ export function linkPurposeOf(kind: string): LinkPurpose {
   return kind === "paxos.call" || kind === "paxos.result" ? "calls" : "general";
 }
 
+export const REMEMBERED_BYTES_MAX = 8_192;
+const protections = list(text(32), 32);
+const remembered = list(struct({ key: text(64), value: text(REMEMBERED_BYTES_MAX) }), 16);
+/** What a member has with the disk `birth`. `missing` are the settings that only a former disk had. */
+export const traitsFields = {
+  birth: fixed(8),
+  protections,
+  settings: remembered,
+  missing: remembered,
+};
+
 export const paxosRequests = {
   "paxos.probe": [40, { ...scope }],
   "paxos.elect": [41, { ...scope, rank: u32, first: u53, last: u53 }],
@@ -197,6 +208,10 @@ export const paxosRequests = {
   "cluster.authority": [98, { next: nullable(struct(authorityFields)) }],
   /** Replaces what a restore has saved for the take-over. Null records the take-over. */
   "cluster.restored": [190, { saved: nullable(savedSettingsField) }],
+  /** Records a member's protections and remembered settings. Needs format 10. */
+  "cluster.traits": [171, { id: name, traits: struct(traitsFields) }],
+  /** A prepared directory asks which protections the members have, before it asks to be admitted. */
+  "cluster.protections": [172, {}],
   /** A member's pledge to refuse plain log entries, under the cluster map of this version. Null withdraws it. */
   "log.pledge": [99, { id: name, mapVersion: nullable(u53) }],
   /** Ends the hold of a restored log, if `shown` is its head. Null accepts a fork. */
@@ -262,6 +277,7 @@ export const paxosAnswers = {
     },
   ],
   "kv.done": [158, { body: bytes(KV_COMMAND_BYTES_MAX) }],
+  "cluster.protected": [173, { protections }],
   "cluster.is": [154, { version: u53, members: list(member, MEMBERS_COUNT_MAX) }],
   "cluster.booted": [155, { boot: u53, version: u53 }],
   /**

@@ -35,6 +35,8 @@ async function replace(life: Life, machine: Machine): Promise<void> {
   const { east } = life;
   const { name, id } = machine;
   await east.replaceDisks(machine);
+  const joins = east.style === "peers" && (await east.keepsProtections());
+  machine.namesWebsite = !joins || (await statusOf(east)).awaitsFinalize;
   if (east.style !== "peers")
     await east.must(
       `cairn node replace ${name} --dir ${id} --cluster ${east.up[0]?.dir} --timeout 40s --yes`,

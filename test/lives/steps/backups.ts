@@ -1,11 +1,13 @@
 /** Backups, and each kind of restore. */
 import { shellQuote } from "../../../src/engine/base/text.ts";
+
 import { ANYONE } from "../access-table.ts";
 import { type Dice, needs } from "../dice.ts";
 import type { Backup, Life, Step } from "../life.ts";
 import { bucketOf, noteObject, objectsBelow } from "../notes.ts";
 import { checkHealing } from "../promises/health.ts";
 import { noteBucket } from "./buckets.ts";
+import { writeKeys } from "./sealing.ts";
 import { COPIES, startCopies } from "./second-site.ts";
 import { noteSettingsAnew } from "./settings.ts";
 import { rollBack } from "./store.ts";
@@ -76,6 +78,10 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
     if (name.includes(":")) life.notes.images.delete(name);
   access.seen = new Map(life.backups.at(-1)?.seen);
   noteSettingsAnew(life);
+  // The new machines have a key only if the restore asks for one.
+  const wasSealed = life.backups.some((each) => each.number >= backup.number && each.isSealed);
+  east.sealKey = wasSealed ? "the-seal-key-of-the-restored-machines" : null;
+  if (east.sealKey !== null) await writeKeys(life, [east.sealKey]);
   await east.start(...east.machines);
   // A successor needs no further step.
   if (isTrial || dice.chance("takes over", 0.25))
@@ -144,6 +150,7 @@ export const backupSteps: readonly Step[] = [
         notes: structuredClone(notes),
         seen: new Map(access.seen),
         hasWest: life.west !== null,
+        isSealed: life.east.sealKey !== null && (await life.east.keepsProtections()),
       });
     },
   },

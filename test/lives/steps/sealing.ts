@@ -4,7 +4,7 @@ import type { Life, Step } from "../life.ts";
 import { checkHealing, statusOf } from "../promises/health.ts";
 import { ADMIN_TOKEN } from "../site.ts";
 
-const writeKeys = (life: Life, keys: readonly string[]): Promise<string> =>
+export const writeKeys = (life: Life, keys: readonly string[]): Promise<string> =>
   life.east.must(`(umask 077 && printf '%s\\n' ${keys.join(" ")} > seal-key)`);
 
 /** `status` must say of each node what its files show. */

@@ -7,7 +7,29 @@ const byTest = (name: string, title: string, edit: Edit): Mutant => ({
   edits: [edit],
 });
 
+const lasting = (name: string, title: string, edit: Edit): Mutant => ({
+  ...byTest(name, title, edit),
+  test: ["node/tls/lasting", title],
+});
+
 export const sealMutants: readonly Mutant[] = [
+  lasting("known-disk-needs-no-protection", "a disk that is known already", [
+    "mustBeProtected(id, applicant.protection, admitter.protections());",
+    "",
+  ]),
+  lasting("stale-member-admits", "a disk that is known already", [
+    "mustBeProtected(id, protection, admitter.protections());",
+    "",
+  ]),
+  lasting("prepared-needs-no-protection", "a copy of a prepared directory", [
+    "deps.protection, «required.protections»",
+    "[]",
+  ]),
+  lasting("restored-needs-no-protection", "a first start gives up", ["...«awaited»,", "[]"]),
+  lasting("only-own-protections-count", "every member's protections", [
+    "...this.own.protections, ...«recorded»",
+    "[]",
+  ]),
   byTest("any-key-is-new", "a missing or wrong key", [
     "!keys.some(({ id }) => id === record.keyId)",
     "false",

@@ -188,6 +188,8 @@ const SEALING_STEPS: readonly Step[] = [
   [`on zeta ./cairn secret show /etc/cairn/secret | cmp - token`, 0, /^$/],
   ["on zeta ./cairn secret show /etc/cairn/s3-secret-key", 0, /^an-s3-secret$/],
   [`refused delta --single --secret-file zeta/etc/cairn/secret`, 2, /the given secret is sealed/],
+  // A further machine is refused before it stores the secret.
+  ["refused eta --peers zeta,eta --secret-file token", 2, /eta lacks a protection .* not sealed/],
   "sed -i '1i the-second-seal-key-0123456789abcdef' seal-key; stop_zeta; start_zeta",
   "sed -i 2d seal-key; stop_zeta; start_zeta",
   [`grep -rlf token -e an-s3-secret zeta/{etc,var}`, 1, /^$/],

@@ -16,6 +16,7 @@ import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
 import { hasSealedWord } from "../../../engine/config/seal/words.ts";
 import { DISK_MARKER_FILE } from "../../../engine/node/data-disks/marks.ts";
 import { consoleAddress } from "../../../engine/node/join/listen.ts";
+import { mustBeFree } from "../../../engine/node/join/remembered.ts";
 import { type Peer, parsePeers } from "../../../engine/node/join/settings.ts";
 import {
   changedVariables,
@@ -35,6 +36,7 @@ import {
   installSteps,
   type WantedState,
 } from "../../../engine/operations/install/steps.ts";
+import { mustBeProtected } from "../../../engine/operations/join/protection.ts";
 import { lockOwner } from "../../../engine/os/lock.ts";
 import { random } from "../../../engine/os/random.ts";
 import { selfCommand } from "../../../engine/os/self.ts";
@@ -55,7 +57,6 @@ import {
 } from "./survey.ts";
 import {
   askPeers,
-  mustBeFree,
   mustBeReadable,
   type ServiceSettings,
   type Trial,
@@ -170,6 +171,11 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
       if (!ctx.options["dry-run"]) return settle(await askSecret(ctx, where), "given");
       ctx.logLine(`would ask for the cluster's secret: ${where}`);
     }
+    // The members would refuse the node, but only after this machine has stored the secret.
+    const required = [...round.values()].flatMap((each) =>
+      each.kind === "member" ? (each.protections ?? []) : [],
+    );
+    if (found.member === null) mustBeProtected(trial.node.self.name, trial.protection, required);
     if (source === "made" && !process.stdin.isTTY && !ctx.options["dry-run"])
       ctx.logLine("making a new secret; to pipe one in instead, give --secret-file -");
     const wanted = wantedState(found, service, trial, await secretTexts(found, service, trial));

@@ -11,16 +11,15 @@ import { CONFIG_FILE, type NodeSettings } from "../../../engine/config/config.ts
 import { isSealed } from "../../../engine/config/seal/record.ts";
 import type { SealSetting } from "../../../engine/config/seal/setting.ts";
 import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
-import { pollForTls, pollPeers } from "../../../engine/node/join/exchange.ts";
+import { type JoinHello, pollForTls, pollPeers } from "../../../engine/node/join/exchange.ts";
 import { consoleAddress } from "../../../engine/node/join/listen.ts";
 import { draftSettings, type PeeredSettings } from "../../../engine/node/join/newcomer.ts";
-import { type Peer, previewSettings } from "../../../engine/node/join/settings.ts";
+import { type Peer, previewSettings, protectionOf } from "../../../engine/node/join/settings.ts";
 import { singleSettings } from "../../../engine/node/join/single.ts";
 import type { Variables } from "../../../engine/operations/install/choices.ts";
-import { leavesTlsOpen } from "../../../engine/operations/join/protection.ts";
-import { type Endpoint, listenError } from "../../../engine/os/endpoint.ts";
-import { bindAddressOf } from "../../../engine/os/own-name.ts";
-import type { PollRound } from "../../../engine/paxos/cluster/founding.ts";
+import { leavesTlsOpen, type Protected } from "../../../engine/operations/join/protection.ts";
+import type { Endpoint } from "../../../engine/os/endpoint.ts";
+import type { NoReply, PollRound } from "../../../engine/paxos/cluster/founding.ts";
 import { asOwnerOf } from "../../../engine/store/os/owner.ts";
 import { settleOption } from "../../cli/option-values.ts";
 import { type RunContext, runOptions } from "../run.ts";
@@ -46,6 +45,7 @@ export type Trial = {
   readonly console: Endpoint | undefined;
   /** The key that will seal the node, or null. */
   readonly seal: SealSetting | null;
+  readonly protection: Protected;
 };
 
 /** A sealed service may get its key from systemd, which is gone while it is stopped. The caller then lends it. */
@@ -90,6 +90,7 @@ export async function trySettings(service: ServiceSettings): Promise<Trial> {
     ports,
     console,
     seal: settings.seal ?? null,
+    protection: protectionOf(settings, node),
   };
 }
 
@@ -123,18 +124,11 @@ export function mustBeReadable(dir: string, user: string, paths: readonly string
     });
 }
 
-/** Throws CANNOT_LISTEN if one of the addresses is taken, or is not this machine's. */
-export function mustBeFree(ports: readonly Endpoint[]): void {
-  for (const at of ports.map(bindAddressOf))
-    try {
-      Bun.listen({ hostname: at.host, port: at.port, socket: { data() {} } }).stop(true);
-    } catch (cause) {
-      throw listenError(at, cause);
-    }
-}
-
 /** Asks the peers whether they take the node's secret. */
-export async function askPeers(trial: Trial, peers: readonly Peer[]): Promise<PollRound> {
+export async function askPeers(
+  trial: Trial,
+  peers: readonly Peer[],
+): Promise<PollRound<JoinHello | NoReply>> {
   const node = { ...trial.node, trust: trial.trust };
   return trial.followsTls ? (await pollForTls(node, peers)).round : pollPeers(node, peers);
 }

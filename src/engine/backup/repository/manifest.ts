@@ -45,6 +45,8 @@ export type Manifest = {
   readonly witnessPolicy?: string;
   /** The certificates in the file of `[tls] clientCa`, as PEM. Backups from before 0.9.0 lack them. */
   readonly clientCa?: string | undefined;
+  /** Every protection that a member had. Backups from before 0.11.0 lack them. */
+  readonly protections?: readonly string[];
   readonly secret: string | null;
   readonly store: {
     readonly version: number;

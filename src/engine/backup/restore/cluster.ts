@@ -33,6 +33,7 @@ import type { Disk } from "../../node/store/disk.ts";
 import { openDisk } from "../../node/store/disk.ts";
 import { markRestored } from "../../node/store/restored.ts";
 import { authoritySeedsOf } from "../../operations/authority.ts";
+import { SEALING } from "../../operations/join/protection.ts";
 import { lockFile } from "../../os/lock.ts";
 import { FS_METADATA_NAMES, makeDurableFolder } from "../../os/make-folder.ts";
 import { CONFIG_LIMIT, readText } from "../../os/read-whole.ts";
@@ -191,7 +192,12 @@ export async function restoreCluster(
     else logLine(`going on with the unfinished restore of backup ${backup.number}`);
     const restored = await build(backup, { work, journal, succession }, options);
     await journal.withdraw();
-    await markDisks(restored);
+    const protections = protectionsToKeep(backup, options);
+    if (protections.includes(SEALING))
+      logLine(
+        "the cluster was sealed, so each node needs a seal key at its first start, which may be a new one; until then, its directory has the secrets in the clear",
+      );
+    await markDisks(restored, protections);
     const isLast = (name: string): number => Number(name === CLUSTER_FILE);
     for (const name of (await built()).sort((a, b) => isLast(a) - isLast(b)))
       await rename(join(work, name), join(dir, name));
@@ -212,8 +218,20 @@ export async function restoreCluster(
   }
 }
 
+/** The protections of this backup and the later ones. Nodes on this machine have a TLS of their own. */
+function protectionsToKeep(
+  backup: OpenBackup,
+  { later = [], hosts, placed }: RestoreOptions,
+): string[] {
+  const all = new Set([backup, ...later].flatMap(({ manifest }) => manifest.protections ?? []));
+  return [...all].filter((each) => each === SEALING || (placed ?? hosts) !== undefined);
+}
+
 /** Marks the nodes' stores as freshly restored. Their next start counts as the first, so this must come last. */
-async function markDisks({ nodes }: RestoredCluster): Promise<void> {
+async function markDisks(
+  { nodes }: RestoredCluster,
+  protections: readonly string[],
+): Promise<void> {
   await using closers = new AsyncDisposableStack();
   const disks = new Map<string, Disk>();
   for (const { id, dir } of nodes)
@@ -221,7 +239,7 @@ async function markDisks({ nodes }: RestoredCluster): Promise<void> {
       id,
       closers.adopt(await openDisk(dir), (disk) => disk.close()),
     );
-  for (const { dir } of nodes) await markNotStarted(dir);
+  for (const { dir } of nodes) await markNotStarted(dir, protections);
   await markRestored(disks);
 }
 

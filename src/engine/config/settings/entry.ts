@@ -42,6 +42,8 @@ export type SettingSpec = {
   readonly defaultText?: string;
   /** A node that joins starts with the admitting member's value of this machine's setting. */
   readonly isInherited?: true;
+  /** The cluster keeps a member's value of this machine's setting, and gives it back to that member's next disk. */
+  readonly isRemembered?: true;
   readonly option?: SettingOption;
   /** The setting's meaning in docs/configuration.md, as Markdown. */
   readonly help: string;

@@ -125,8 +125,14 @@ export const NODE_SETTINGS = {
   "listen.nbd": port("nbd", "The port of NBD. A node without it still holds mirrors"),
   "listen.s3": port("s3", "The port of S3. A node without it still holds chunks"),
   "listen.etcd": port("etcd", "The port of etcd's API"),
-  "listen.console": port("console", "The port of [the console](docs/console.md). Needs `s3`"),
-  "listen.website": port("website", "The port of [websites](docs/s3.md#websites). Needs `s3`"),
+  "listen.console": {
+    ...port("console", "The port of [the console](docs/console.md). Needs `s3`"),
+    isRemembered: true,
+  },
+  "listen.website": {
+    ...port("website", "The port of [websites](docs/s3.md#websites). Needs `s3`"),
+    isRemembered: true,
+  },
   "listen.websitePlain": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
     schema: flagSchema,
@@ -137,6 +143,7 @@ export const NODE_SETTINGS = {
   "listen.publicCerts": {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
     schema: listSchema(pathSchema("the path of a folder")),
+    isRemembered: true,
     option: {
       name: "public-certs",
       value: "DIR,…",

@@ -1,9 +1,10 @@
 /**
- * Starts the periodic jobs for formats, reservations and the log, and returns stop functions.
+ * Starts the periodic jobs for formats, reservations, protections and the log, and returns stop functions.
  */
 import { toPromise } from "../../host/task.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
 import { LOG_USE_CHECK_MS } from "../../operations/log/use-watch.ts";
+import type { Traits } from "../../operations/members/traits.ts";
 import { RESERVATION_POLL_MS, type Reservations } from "../../operations/reservations.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { BEAT_MS } from "../../os/beat.ts";
@@ -20,6 +21,7 @@ export function startFormatChores(finalizer: Finalizer, events: EventLog): () =>
 
 export function startUpkeepChores(
   reservations: Reservations,
+  traits: Traits,
   log: LogHost,
   events: EventLog,
 ): () => void {
@@ -27,6 +29,7 @@ export function startUpkeepChores(
   chores.repeat(RESERVATION_POLL_MS, "reservation not ended", () =>
     toPromise(reservations.endOwn()),
   );
+  chores.repeat(BEAT_MS, "protections not recorded", () => toPromise(traits.recordOwn()));
   chores.repeat(LOG_USE_CHECK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));
   return () => chores.close();
 }

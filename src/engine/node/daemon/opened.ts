@@ -5,6 +5,7 @@
 import type { NodeParts } from "../../operations/deps.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
 import type { LogKindWatch } from "../../operations/log/kind-watch.ts";
+import type { Traits } from "../../operations/members/traits.ts";
 import type { Reservations } from "../../operations/reservations.ts";
 import type { StopNotice } from "../../operations/stop-notice.ts";
 import type { Zones } from "../../operations/zones.ts";
@@ -37,6 +38,7 @@ export type OpenMember = {
   readonly replica: Replica;
   readonly laneReads: LaneReads;
   readonly nodeParts: NodeParts;
+  readonly traits: Traits;
 };
 
 /** The services on top of those copies, and the jobs that keep them in order. */

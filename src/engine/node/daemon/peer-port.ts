@@ -16,7 +16,7 @@ import type { DaemonState } from "./state.ts";
 
 export function listenOnPeerPort(
   daemon: DaemonState,
-  { log, replica }: OpenMember,
+  { log, replica, traits }: OpenMember,
   volumes: () => Volumes | null,
 ): Promise<Listener> {
   const { node } = daemon;
@@ -29,6 +29,8 @@ export function listenOnPeerPort(
     allow: () => daemon.config.allowed(),
     onRequest: (from, body) => {
       if (from !== node.self.name) callers.heard(from);
+      if (body.kind === "cluster.protections")
+        return Promise.try(() => ({ kind: "cluster.protected", protections: traits.required() }));
       if (replica.handles(body)) return replica.request(from, body);
       if (daemon.requests.handles(body)) return daemon.requests.answer(body);
       if (daemon.s3.handles(body)) return daemon.s3.request(body);

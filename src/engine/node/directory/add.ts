@@ -21,7 +21,10 @@ import {
   type MemberConfig,
 } from "../../config/config.ts";
 import { memberTextOf } from "../../config/member-text.ts";
+import { markNotStarted } from "../../config/not-started.ts";
+import { isSealed } from "../../config/seal/record.ts";
 import { copyWitnessPolicy } from "../../config/witness-config.ts";
+import { SEALING } from "../../operations/join/protection.ts";
 import { INVITEE_ROLES } from "../../operations/members/roles.ts";
 import { isLoopback } from "../../os/endpoint.ts";
 import { lockFile } from "../../os/lock.ts";
@@ -135,6 +138,7 @@ export async function createAddedNode(
     // Validate now, so that a mistake does not surface only at the first start.
     const served = await withServicePorts(dir, text);
     await copyWitnessPolicy(known, dir);
+    if (isSealed(sibling)) await markNotStarted(dir, [SEALING]);
     await replaceFile(join(dir, CONFIG_FILE), served ?? text, 0o600);
   }
   const { self } = await loadNode(dir);

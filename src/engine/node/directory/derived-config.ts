@@ -66,8 +66,8 @@ export async function derivedConfig(
 
 /**
  * Adapts an existing member's config text to the new node `own`. On another machine, the new node
- * listens like that member (on all addresses, loopback or its own address), with the same NBD, S3 and
- * etcd ports. If both host names resolve to loopback addresses, the new node uses its own.
+ * listens like that member (on all addresses, loopback or its own address), with the same ports for
+ * clients. If both host names resolve to loopback addresses, the new node uses its own.
  */
 function configLike(
   { listen, self }: NodeSettings,
@@ -89,7 +89,7 @@ function configLike(
         host: hostLike(listen[port].host),
         port: own[port].port,
       });
-  for (const service of SERVICE_PORTS) {
+  for (const service of [...SERVICE_PORTS, "console", "website"] as const) {
     const at = listen[service];
     if (at === null || (isLoopback(own.peer.host) && at.host !== self.peer.host)) continue;
     const host = isShared(at.host) ? hostLike(at.host) : own.peer.host;

@@ -24,8 +24,11 @@ import {
 } from "../../config/config.ts";
 import { createSeedFile, readSeedFile } from "../../config/identity-file.ts";
 import { withMemberValues } from "../../config/member-text.ts";
+import { markNotStarted } from "../../config/not-started.ts";
+import { isSealed } from "../../config/seal/record.ts";
 import { copyWitnessPolicy } from "../../config/witness-config.ts";
 import { readEdge } from "../../log/merge/records.ts";
+import { SEALING } from "../../operations/join/protection.ts";
 import { lockFile } from "../../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../../os/read-whole.ts";
 import { replaceFile, rewriteFile } from "../../os/replace-file.ts";
@@ -164,6 +167,7 @@ export async function replaceNode(
   const [sibling] = siblings;
   if (!hasConfig(dir) && sibling !== undefined) {
     await copyWitnessPolicy(await loadSettings(sibling), dir);
+    if (isSealed(sibling)) await markNotStarted(dir, [SEALING]);
     await replaceFile(
       join(dir, CONFIG_FILE),
       storedConfigText(dir, await configFrom(sibling, id, options)),

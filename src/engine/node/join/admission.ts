@@ -4,7 +4,7 @@
  */
 
 import { equalBytes, toHex } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, unlessFailed } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import { withValues } from "../../config/checked-edit.ts";
 import { readLogSeed } from "../../config/config.ts";
@@ -23,6 +23,7 @@ import {
   getsLogKey,
   votersForJoiner,
 } from "../../operations/join/admission.ts";
+import { TLS } from "../../operations/join/protection.ts";
 import { INVITEE_ROLES } from "../../operations/members/roles.ts";
 import { parseEndpoint } from "../../os/endpoint.ts";
 import { random } from "../../os/random.ts";
@@ -41,6 +42,7 @@ export function joinRoute(parts: DaemonState): (request: HttpRequest) => Promise
         kind: "member",
         name: node.self.name,
         cluster: toHex(node.clusterId),
+        protections: unlessFailed(() => parts.member?.traits.required()) ?? undefined,
       }),
       enter: async (entry) => {
         const { name, peer, birth } = entry;
@@ -79,6 +81,7 @@ function admitterOf(parts: DaemonState, entry: AdmissionRequest): Admitter {
     isPrimary: (id) =>
       node.members.some(({ name, roles }) => name === id && roles.includes("primary")),
     hasLogKey: () => hasLogKey(node),
+    protections: () => parts.requireMember().traits.required(),
     mark: (name, detail) => parts.events.debug("mark", { name, detail }),
     *ask(body) {
       return yield* futureOf(parts.requireMember().replica.ask(body));
@@ -100,6 +103,8 @@ const applicantOf = (entry: AdmissionRequest): Applicant => ({
   receiptKey: parsePublicKey(entry.receiptKey),
   address: { peer: entry.peer, log: entry.log, admin: entry.admin },
   release: entry.release,
+  // A node of 0.10.0 takes the TLS of its cluster. Nothing more is known of it.
+  protection: entry.protection ?? { has: [TLS], waives: [] },
 });
 
 async function makeRoom(
@@ -164,5 +169,6 @@ async function welcomeOf(parts: DaemonState, entry: AdmissionRequest): Promise<J
     logSeed: logSeed?.toHex() ?? null,
     witnessPolicy: witnessPolicyBytes(node)?.toBase64() ?? null,
     authority: parts.clients.issuer?.adopted?.slice(),
+    remembered: parts.requireMember().traits.rememberedFor(name),
   };
 }

@@ -9,6 +9,7 @@ import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
   flag,
+  list,
   oneOf,
   optional,
   orNull,
@@ -73,10 +74,17 @@ const empty = {
   /** This node's random contribution to the cluster's ID and the log's key. */
   share: text,
 };
-const member = { kind: oneOf("member"), name: text, cluster: text };
+const member = { kind: oneOf("member"), name: text, cluster: text, protections: optional(texts) };
 export type JoinHello = ReceivedJson<typeof empty> | ReceivedJson<typeof member>;
 
-const entry = { kind: oneOf("enter"), ...newcomer, votes: flag, release: optional(uint) };
+const entry = {
+  kind: oneOf("enter"),
+  ...newcomer,
+  votes: flag,
+  release: optional(uint),
+  /** A node of 0.10.0 does not tell its protections. */
+  protection: optional({ has: texts, waives: texts }),
+};
 export type AdmissionRequest = ReceivedJson<typeof entry>;
 /** The reply to an admitted node. `config` omits the settings that are specific to a machine. */
 const welcome = {
@@ -87,6 +95,8 @@ const welcome = {
   witnessPolicy: orNull(text),
   /** The seeds of the cluster's own TLS authority, if the member has adopted them. */
   authority: optional(texts),
+  /** The settings of the member's former disk. */
+  remembered: optional(list({ key: text, value: text })),
 };
 export type JoinWelcome = ReceivedJson<typeof welcome>;
 

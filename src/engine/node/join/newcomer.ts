@@ -68,11 +68,13 @@ import {
   sendJoinRequest,
 } from "./exchange.ts";
 import { listenAddresses, portOverrides } from "./listen.ts";
+import { withRemembered } from "./remembered.ts";
 import {
   addressesOf,
   mergeConfigValues,
   type Peer,
   peersText,
+  protectionOf,
   type StartSettings,
   withUsableNames,
 } from "./settings.ts";
@@ -190,7 +192,7 @@ export async function joinCluster(
   open.defer(() => room.close());
   await room.listen();
   const welcome = await toPromise(room.newcomer.join());
-  if (welcome !== null) await writeJoinedNode(listed, welcome, room.hasTls);
+  if (welcome !== null) await writeJoinedNode(listed, welcome, room.hasTls, events);
   return welcome !== null;
 }
 
@@ -313,6 +315,7 @@ class JoinServer {
       ...disk,
       votes: this.listed.votes,
       release: RELEASE_FORMAT,
+      protection: protectionOf(this.listed, this.node),
     } as const;
     const peer = this.listed.peers.find(({ name }) => name === member);
     invariant(peer !== undefined, "only a listed node is asked");
@@ -337,13 +340,15 @@ class JoinServer {
 /** Writes the files of an admitted node. The config comes last, so after a crash the node still counts as new. */
 async function writeJoinedNode(
   listed: PeeredSettings,
-  { config, ledger, logSeed, witnessPolicy, authority = [], secret }: Welcome,
+  { config, ledger, logSeed, witnessPolicy, authority = [], remembered = [], secret }: Welcome,
   isReachedByTls: boolean,
+  events: EventLog,
 ): Promise<void> {
   const { dir } = listed;
   // The authority comes under the seal, so a relay that strips TLS cannot leave the node without it.
   const hasTls = isReachedByTls || authority.length > 0;
-  const text = ownConfig(listed, await ownValues(listed), config, hasTls);
+  const own = ownConfig(listed, await ownValues(listed), config, hasTls);
+  const text = withRemembered(listed, own, remembered, events);
   setSeedAside(join(dir, LOG_KEY_FILE));
   if (logSeed !== null) createSeedFile(join(dir, LOG_KEY_FILE), Uint8Array.fromHex(logSeed));
   if (ledger !== undefined) await writeSettingsCopy(dir, ledger);

@@ -7,7 +7,8 @@ import { enclosingClusterDir } from "../../config/cluster-file.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
 import type { RecentCallers } from "../../operations/join/callers.ts";
-import { PreparedStart } from "../../operations/join/prepared.ts";
+import { type PreparedDeps, PreparedStart } from "../../operations/join/prepared.ts";
+import type { Protected } from "../../operations/join/protection.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -27,17 +28,23 @@ export type FirstStartOptions = {
   /** Records each member that connects. */
   readonly callers: RecentCallers;
   readonly signal: AbortSignal;
+  readonly protection: Protected;
   /** Called after each round of probes that leaves the node waiting. */
   onWait(report: WaitReport): void;
 };
 
 /** Runs the first start, and returns whether the disk got a new ID. Throws NOT_READY if `signal` aborts it. */
 export async function startPrepared(options: FirstStartOptions): Promise<boolean> {
-  const { node, disk, events, callers, signal, onWait } = options;
+  const { node, disk, events, callers, signal, protection, onWait } = options;
   // A directory of `cairn up` needs no check, since it runs where it was created.
   if (diskStageOf(disk) === "started" || (await enclosingClusterDir(node.dir)) !== null)
     return false;
   const { name, key, cosignerKey, receiptKey } = node.self;
+  const ask: PreparedDeps["ask"] = function* (to, body, timeoutMs) {
+    const member = node.members.find((each) => each.name === to);
+    invariant(member !== undefined, "only a member of the config is asked");
+    return yield* futureOf(callMemberOnce(node, member, body, timeoutMs));
+  };
   const start = new PreparedStart({
     ...firstStartDeps(node, events, signal),
     name,
@@ -50,11 +57,9 @@ export async function startPrepared(options: FirstStartOptions): Promise<boolean
     *setLife(life) {
       yield* futureOf(setDiskStage(disk, life));
     },
-    *ask(to, body, timeoutMs) {
-      const member = node.members.find((each) => each.name === to);
-      invariant(member !== undefined, "only a member of the config is asked");
-      return yield* futureOf(callMemberOnce(node, member, body, timeoutMs));
-    },
+    ask,
+    protection,
+    askProtections: (to, timeoutMs) => ask(to, { kind: "cluster.protections" }, timeoutMs),
     onWait,
   });
   const listener = await listenLinks({

@@ -17,11 +17,14 @@ import {
   storedConfigText,
 } from "../../config/config.ts";
 import { withMemberValues } from "../../config/member-text.ts";
+import { awaitedProtections } from "../../config/not-started.ts";
+import { isSealed } from "../../config/seal/record.ts";
 import type { SealSetting } from "../../config/seal/setting.ts";
 import { markSingle, mustHaveChosenTls } from "../../config/single-marker.ts";
 import { parseToml } from "../../config/toml-section.ts";
 import type { VariableVerdict } from "../../operations/join/empty-variables.ts";
-import { choosesTls } from "../../operations/join/protection.ts";
+import { choosesTls, mustBeProtected, protectionsOf } from "../../operations/join/protection.ts";
+import { CLIENT_PORTS } from "../../os/descriptors.ts";
 import { type Endpoint, endpointText, parseEndpoint } from "../../os/endpoint.ts";
 import { lockFile } from "../../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../../os/read-whole.ts";
@@ -61,6 +64,8 @@ export type StartSettings = {
   readonly isListenVariableEmpty?: boolean;
   /** The key that seals the node's secrets. Null keeps them in the clear, and undefined as they are. */
   readonly seal?: SealSetting | null;
+  /** The kinds of protection that this start gives up by name. */
+  readonly waivers?: readonly string[];
   /** The files of the declared S3 secrets. */
   readonly presetFiles?: readonly string[];
 };
@@ -178,6 +183,22 @@ export async function readStoredConfig(dir: string): Promise<ConfigValues> {
   return existsSync(path) ? (parseToml(path, await readConfig(dir)) as ConfigValues) : {};
 }
 
+/** The protections that a node has after this start, and those that it gives up. */
+export function protectionOf(
+  { seal, waivers = [] }: Pick<StartSettings, "seal" | "waivers">,
+  { dir, tls }: Pick<NodeConfig, "dir" | "tls">,
+) {
+  const has = protectionsOf(seal === undefined ? isSealed(dir) : seal !== null, tls);
+  return { has, waives: [...waivers] };
+}
+
+/** The protections in a stored config, which need not be valid without the start's settings. */
+function storedProtections({ tls = {} }: ConfigValues): string[] {
+  const ports = tls["clientCa"] === undefined ? [] : (tls["clientCaPorts"] ?? CLIENT_PORTS);
+  const hasTls = tls["auto"] === true || tls["cert"] !== undefined;
+  return protectionsOf(false, hasTls ? { clientCaPorts: [ports].flat() } : null);
+}
+
 /** Applies the settings to the stored config in memory. `text` is null if nothing changes. Throws as a start would. */
 export async function previewSettings(
   settings: StartSettings,
@@ -197,6 +218,12 @@ export async function previewSettings(
   if (name !== null && node.self.name !== name)
     throw new EngineError("BAD_CONFIG", `${dir} belongs to node ${node.self.name}, not to ${name}`);
   if ((settings.peers?.length ?? 1) > 1 && !choosesTls(settings)) mustHaveChosenTls(node);
+  const awaited = awaitedProtections(dir);
+  if (awaited !== null)
+    mustBeProtected(node.self.name, protectionOf(settings, node), [
+      ...awaited,
+      ...storedProtections(stored),
+    ]);
   const removed = Object.entries(own).flatMap(([section, table]) =>
     Object.keys(stored[section] ?? {})
       .filter((key) => key in table && table[key] === undefined)

@@ -24,10 +24,12 @@ import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { mustReadFormat } from "../floor.ts";
 import { CHANGEABLE_ROLES } from "../members/roles.ts";
 import { commitSettings, type SettingsParts } from "../members/settings.ts";
+import { mustBeProtected, type Protected } from "./protection.ts";
 
 export type Applicant = Omit<RequestOf<"cluster.invite">, "kind" | "rank"> & {
   /** The number of its release. Those below the floor do not tell it. */
   readonly release: number | undefined;
+  readonly protection: Protected;
 };
 type Address = Pick<Applicant["address"], "peer" | "admin">;
 
@@ -46,6 +48,8 @@ export type Admitter = {
   /** Whether this member's config names `id` as the log's primary. */
   isPrimary(id: string): boolean;
   hasLogKey(): boolean;
+  /** Lists every protection that a member has, from the same state as `map`. */
+  protections(): readonly string[];
   /** Sends a request to this member's replica. */
   ask(body: WireRequest): Task<Answer>;
   /** Asks the node at this admin address to identify itself. */
@@ -89,6 +93,8 @@ const diskText = ({ id, birth }: Applicant): string => `disk ${birth.toHex()} of
 export function* admitApplicant(admitter: Admitter, applicant: Applicant): Task<Admission> {
   const { id } = applicant;
   try {
+    // This comes first, since a known disk gets the secrets too.
+    mustBeProtected(id, applicant.protection, admitter.protections());
     if (isAdmitted(admitter, applicant)) {
       admitter.mark("founding.known", `knows ${diskText(applicant)}`);
       return "known";
@@ -112,10 +118,11 @@ export function* admitApplicant(admitter: Admitter, applicant: Applicant): Task<
  * message is delayed.
  */
 function* changeMembers(admitter: Admitter, applicant: Applicant): Task<Admission> {
-  const { address, release, ...disk } = applicant;
+  const { address, release, protection, ...disk } = applicant;
   const { id } = disk;
   knownAddress(admitter, applicant); // Validated first, so that the error needs no majority.
   yield* decide(admitter, { kind: "cluster.read" });
+  mustBeProtected(id, protection, admitter.protections());
   if (isAdmitted(admitter, applicant)) return "known";
   mustReadFormat(id, release, admitter.row(replicatedKeys.serviceFormat("cluster"))?.[0] ?? 0);
   const map = admitter.map();

@@ -22,6 +22,7 @@ import { type Answer, type RequestOf, refused, type WireRequest } from "../../wi
 import { joinTasks } from "../tasks.ts";
 import type { FirstStartDeps } from "./deps.ts";
 import { findClaimedDisk } from "./marked-disk.ts";
+import { mustBeProtected, type Protected } from "./protection.ts";
 import { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 200;
@@ -53,6 +54,9 @@ export type PreparedDeps = FirstStartDeps & {
   /** Stores the disk's stage durably. `reborn` also generates a new disk ID. */
   setLife(life: Exclude<DiskStage, "prepared">): Task;
   ask(member: NodeId, body: WireRequest, timeoutMs: number): Task<Answer | EngineError>;
+  readonly protection: Protected;
+  /** Asks a member which protections the members have. */
+  askProtections(member: NodeId, timeoutMs: number): Task<Answer | EngineError>;
   /** Called after each round that leaves the node waiting. */
   onWait(report: WaitReport): void;
 };
@@ -81,7 +85,7 @@ export class PreparedStart {
     this.unlisted = ["a machine that this directory does not list"];
   }
 
-  /** Runs the first start with the peer port open. Returns whether the disk ID changed. Throws NOT_READY on a stop. */
+  /** Runs the first start with the peer port open. Returns whether the disk ID changed. Throws NOT_READY on a stop, and BAD_CONFIG if the node lacks a protection. */
   *run(): Task<boolean> {
     const { deps } = this;
     const { name, members } = deps;
@@ -157,6 +161,12 @@ export class PreparedStart {
     invariant(deps.life() === "reborn", "only a birth that no copy shares is admitted");
     const map = yield* ask({ kind: "cluster.read" });
     if (map.kind !== "cluster.is") return map;
+    const required = yield* deps.askProtections(member, CHANGE_MS);
+    if (required instanceof EngineError) return refused(required.code, required.message);
+    // A member of 0.10.0 does not know the question.
+    if (required.kind === "cluster.protected")
+      mustBeProtected(deps.name, deps.protection, required.protections);
+    else if (!isRefusal(required, "UNKNOWN_REQUEST")) return required;
     const own = map.members.find(({ id }) => id === deps.name);
     const rank = own?.rank ?? Math.max(...map.members.map((each) => each.rank)) + 1;
     const disk = { id: deps.name, rank, birth: deps.birth() };

@@ -1,6 +1,6 @@
 /**
- * Decides the TLS and the log token of an empty node whose settings leave them open
- * (docs/design/founding.md). A new cluster gets both, and a node that joins takes what its cluster has.
+ * The protections of a node at its first start (docs/design/founding.md#protections). A new cluster gets TLS
+ * and a log token. A node that joins one must have every protection of its members, or give it up by name.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { FounderReport, NoReply, PollRound } from "../../paxos/cluster/founding.ts";
@@ -41,26 +41,66 @@ export function judgeTls<Said extends FounderReport>(
 export const tlsDefaults = (start: Start, hasTls: boolean): Table =>
   leavesTlsOpen(start) && hasTls ? { auto: true } : {};
 
+export const SEALING = "seal";
+export const TLS = "tls";
+/** The protection of one port is this word, a colon and the port's name. */
+const CLIENT_CERTIFICATES = "client-ca";
+
+export const protectionsOf = (
+  isSealed: boolean,
+  tls: { readonly clientCaPorts: readonly unknown[] } | null,
+): string[] => [
+  ...(isSealed ? [SEALING] : []),
+  ...(tls === null
+    ? []
+    : [TLS, ...tls.clientCaPorts.map((port) => `${CLIENT_CERTIFICATES}:${port}`)]),
+];
+
 /**
- * Throws BAD_CONFIG if a settings file, such as the chart's default one, would remove a restored node's
- * certificate or its clients' authority before its first start, and nothing says which TLS it gets instead.
+ * Lists the kinds of protection that a start gives up by name. `emptied` are its empty options, and never
+ * its empty variables. A settings file, such as the chart's default one, counts only beside a choice of `tls.auto`.
  */
-export function mustKeepRestoredTls(
-  { tls: stored = {} }: Start["values"],
-  { tls: file = {} }: Start["values"],
-  { tls: wanted = {} }: Start["values"],
+export function waiversOf({ tls = {} }: Start["values"], emptied: readonly string[]): string[] {
+  const choosesMode = "auto" in tls && tls["cert"] === undefined;
+  const dropsClientCa = choosesMode && "clientCa" in tls && tls["clientCa"] === undefined;
+  const dropsTls = choosesMode && tls["auto"] !== true;
+  return [
+    ...(emptied.some((option) => option.startsWith("seal-key-")) ? [SEALING] : []),
+    ...(dropsTls ? [TLS] : []),
+    ...(dropsClientCa || emptied.includes("tls-client-ca") ? [CLIENT_CERTIFICATES] : []),
+  ];
+}
+
+/** The protections that a node has, and the kinds that it gives up. */
+export type Protected = Readonly<Record<"has" | "waives", readonly string[]>>;
+
+export const UNPROTECTED: Protected = { has: [], waives: [] };
+
+const kindOf = (protection: string): string => protection.replace(/:.*/, "");
+
+function lackText(kind: string, required: readonly string[]): string {
+  if (kind === SEALING)
+    return "its secrets are not sealed: give it a key with --seal-key-file or --seal-key-command (CAIRN_SEAL_KEY_FILE), or do without by --seal-key-file=";
+  if (kind === TLS)
+    return "it has no TLS: give it --tls auto or --tls-cert, or do without by --tls off";
+  if (kind !== CLIENT_CERTIFICATES) return `it lacks ${kind}, which a later release has`;
+  const ports = required.flatMap((each) => (kindOf(each) === kind ? each.split(":").slice(1) : []));
+  return `it does not require client certificates: give it a member's authority with --tls-client-ca, and tls.clientCaPorts = ${JSON.stringify([...new Set(ports)])} in --config, or do without by --tls-client-ca=`;
+}
+
+/** Throws BAD_CONFIG if the node lacks one of the `required` protections, and does not give it up. */
+export function mustBeProtected(
+  name: string,
+  { has, waives }: Protected,
+  required: readonly string[],
 ): void {
-  const isDropped = (key: string): boolean =>
-    stored[key] !== undefined && key in file && wanted[key] === undefined;
-  const dropped = ["cert", "clientCa"].find(isDropped);
-  if (dropped === undefined || "auto" in wanted) return;
-  throw new EngineError(
-    "BAD_CONFIG",
-    `--config removes tls.${dropped}, which this restored node has`,
-    {
-      hint: "give the node those files, or choose with --tls auto or --tls off; in the chart, set tls.secretName and tls.clientCaPorts, or tls.auto",
-    },
-  );
+  const lacking = required.filter((each) => !has.includes(each)).map(kindOf);
+  const kinds = [...new Set(lacking)].filter((kind) => !waives.includes(kind));
+  if (kinds.length === 0) return;
+  const lacks = kinds.map((kind) => lackText(kind, required)).join("; and ");
+  throw new EngineError("BAD_CONFIG", `${name} lacks a protection of its cluster, since ${lacks}`, {
+    hint: "add that to the node's line, and start it again",
+  });
 }
 
 /**

@@ -44,6 +44,7 @@ import {
 import { bootNumberOf, putReservation, reservationIn } from "../cluster/reservation.ts";
 import { decideAuthority } from "./authority.ts";
 import type { PaxosCommand } from "./command.ts";
+import { traitsRow } from "./member-traits.ts";
 import { decideRestored } from "./restored.ts";
 import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";
 import { decideSettings } from "./settings-row.ts";
@@ -67,6 +68,7 @@ type Write =
       | "cluster.finalize"
       | "cluster.place"
       | "cluster.reserve"
+      | "cluster.traits"
       | "cluster.authority"
       | "cluster.restored"
     >;
@@ -82,6 +84,7 @@ const isWrite = (body: WireRequest): body is Write =>
   body.kind === "cluster.finalize" ||
   body.kind === "cluster.place" ||
   body.kind === "cluster.reserve" ||
+  body.kind === "cluster.traits" ||
   body.kind === "cluster.authority" ||
   body.kind === "cluster.restored" ||
   body.kind === "cluster.invite";
@@ -112,6 +115,7 @@ export const clusterService: PaxosService = {
     if (body.kind === "cluster.finalize") return finalize(body.readers, map, view);
     if (body.kind === "cluster.place") return place(body, map, view, version);
     if (body.kind === "cluster.reserve") return reserve(body, map, view);
+    if (body.kind === "cluster.traits") return recordTraits(body, map);
     if (body.kind === "cluster.authority") return decideAuthority(body, view, mapAnswer(map));
     if (body.kind === "cluster.restored") return decideRestored(body, view, mapAnswer(map));
     return forget(body.id, map, view);
@@ -151,8 +155,10 @@ function keysOf(body: Write): Uint8Array[] {
         replicatedKeys.memberKeys(body.id),
         replicatedKeys.invitation(body.id),
       ];
+    case "cluster.traits":
+      return [replicatedKeys.memberTraits(body.id)];
     case "cluster.forget":
-      return [replicatedKeys.memberAddress(body.id)];
+      return [replicatedKeys.memberAddress(body.id), replicatedKeys.memberTraits(body.id)];
     case "cluster.invite":
       return [
         replicatedKeys.memberAddress(body.id),
@@ -242,10 +248,21 @@ function place(
   return { ops: [putMap(next), raiseFormat(view, ZONES_FORMAT)], outcome: mapAnswer(next) };
 }
 
-/** Clears a removed member's address, unless a node of that name has been invited or has joined since. */
+/** Writes a member's traits, unless they come late from a disk that has been replaced. */
+function recordTraits({ id, traits }: RequestOf<"cluster.traits">, map: ClusterMap): CommandResult {
+  const birth = anyMemberOf(map, id)?.birth;
+  if (birth === undefined || !equalBytes(birth, traits.birth))
+    return { ops: [], outcome: refused("NODE_CHANGED", `that is not the disk of a member ${id}`) };
+  const key = replicatedKeys.memberTraits(id);
+  return { ops: [{ op: "put", key, value: traitsRow.encode(traits) }], outcome: mapAnswer(map) };
+}
+
+/** Clears a removed member's address and traits, unless a node of that name has been invited or has joined since. */
 function forget(id: string, map: ClusterMap, view: View): CommandResult {
   const isBack = anyMemberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
-  return { ops: isBack ? [] : [putAddress(id, null)], outcome: mapAnswer(map) };
+  const key = replicatedKeys.memberTraits(id);
+  const traits: Op[] = view.get(key) === null ? [] : [{ op: "del", key }];
+  return { ops: isBack ? [] : [putAddress(id, null), ...traits], outcome: mapAnswer(map) };
 }
 
 function invite(body: Invite, map: ClusterMap, view: View, version: number): CommandResult {

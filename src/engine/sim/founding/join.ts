@@ -17,6 +17,7 @@ import { founderSettings, foundersIn } from "../../operations/join/founders.ts";
 import { findClaimedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { type DiskStage, PreparedStart } from "../../operations/join/prepared.ts";
+import { UNPROTECTED } from "../../operations/join/protection.ts";
 import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import type { FounderReport, PollRound } from "../../paxos/cluster/founding.ts";
 import { type Answer, refusalError, refused, type WireRequest } from "../../wire/messages.ts";
@@ -255,6 +256,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
         ...keysOf(disk),
         address,
         release: RELEASE_FORMAT,
+        protection: UNPROTECTED,
       });
       const unused = sha256OfText(`unused ${birth}`).slice(0, 8);
       const voters = votersForJoiner(admitter, id, unused).map((each) => ({
@@ -278,6 +280,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
       name,
       isPrimary: () => false,
       hasLogKey: () => false,
+      protections: () => [],
       mark: (mark, text) => this.mark(mark, text),
       ask: (body) => this.askReplica(body),
       askBack: (admin) => this.askHello(admin as NodeId),
@@ -307,6 +310,8 @@ export class JoinProcess extends SimHost<JoinRequest> {
       life: () => dir.life,
       setLife: (life) => this.setLife(life),
       ask: (to, body, timeoutMs) => this.askNode(to, body, timeoutMs) as Task<Answer | EngineError>,
+      protection: UNPROTECTED,
+      askProtections: () => atOnce({ kind: "cluster.protected", protections: [] }),
       onWait: () => {},
     });
     yield* this.prepared.run();

@@ -8,6 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep, waitAtMost } from "../../host/host.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
 import { type Admitter, admitApplicant, getsLogKey } from "../../operations/join/admission.ts";
+import { UNPROTECTED } from "../../operations/join/protection.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { RELEASE_FORMAT } from "../../paxos/cluster/finalized.ts";
 import { Founder, type FounderReport } from "../../paxos/cluster/founding.ts";
@@ -38,6 +39,7 @@ export function* requestAdmission(operations: Operations, id: NodeId): Task<Welc
     ...publicKeysOf(sha256OfText(birth.toHex())),
     address: addressOf(id),
     release: RELEASE_FORMAT,
+    protection: UNPROTECTED,
   };
   const newcomer = new Founder(id, birth.toHex(), "");
   const askBack = (): FounderReport =>
@@ -77,6 +79,7 @@ function admitterOf(
     isFounder: false,
     isPrimary: (id) => log.config(self).primary === id,
     hasLogKey: () => log.keyHolders.has(self),
+    protections: () => [],
     mark: (name, text) => mark(name, text ?? name),
     ask,
     askBack: () => immediateTask(askBack),

@@ -60,6 +60,7 @@ function viewOf(node: RunningNode): NodeView {
 export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> => ({
   ...statusOf(viewOf(node)),
   pid: node.process ?? 0,
+  missingSettings: undefined,
   addresses: { log: SIMULATED, nbd: SIMULATED, etcd: null, console: undefined },
   security: {
     certificateExpires: null,

@@ -128,6 +128,7 @@ export class BackupRoutes {
       witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
       clientCa: await clientCaText(config.node.tls),
       isTrial: isTrial(this.parts),
+      protections: this.parts.requireMember().traits.required(),
     };
   }
 

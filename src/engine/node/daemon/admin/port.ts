@@ -21,6 +21,7 @@ import { REAL_CLOCK } from "../../../calls/task-deps.ts";
 import { hasLogKey } from "../../../config/log-key.ts";
 import { portableConfig } from "../../../config/portable.ts";
 import { accessRulesOf, mustAskForCertificates } from "../../../config/security-config.ts";
+import { settingOf } from "../../../config/settings/table.ts";
 import { witnessPolicyBytes } from "../../../config/witness-config.ts";
 import { taskOf, toPromise } from "../../../host/task.ts";
 import type { AdminAccess } from "../../../http/access.ts";
@@ -98,6 +99,13 @@ export function adminHandler(parts: DaemonState): HttpHandler {
   };
 }
 
+/** The field of `/status`, which a node that lacks nothing leaves out. */
+function missingSettingsOf({ isClosing, member }: DaemonState) {
+  const missing = isClosing ? [] : (member?.traits.missing() ?? []);
+  if (missing.length === 0) return undefined;
+  return missing.map((each) => ({ ...each, option: settingOf(each.key)?.option?.name ?? "" }));
+}
+
 export function adminView(parts: DaemonState): AdminView {
   const { config, clients, s3 } = parts;
   const scrubs = new ScrubRoute(parts.boot);
@@ -156,6 +164,7 @@ export function adminView(parts: DaemonState): AdminView {
       disks: parts.dataDisks.status(),
       isFinalized: parts.isClosing ? null : (parts.services?.finalizer.status() ?? null),
       run: parts.boot,
+      missingSettings: missingSettingsOf(parts),
       knowsUnfinished: true,
       takesAttach: config.node.adminToken !== null,
       reserved: parts.isClosing ? null : (parts.services?.reservations.status() ?? null),

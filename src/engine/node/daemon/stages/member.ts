@@ -3,6 +3,8 @@
  */
 
 import { EngineError } from "../../../base/errors.ts";
+import { Traits } from "../../../operations/members/traits.ts";
+import { ownTraitsOf } from "../../join/remembered.ts";
 import { LaneReads } from "../../lane/reads.ts";
 import { LogHost } from "../../log/log-host.ts";
 import { ReceiptKeyFile } from "../../log/receipt-key-file.ts";
@@ -38,5 +40,6 @@ export function openMember(
   lifecycle.defer(() => guard.close());
   const laneReads = new LaneReads({ lanes: lanes.reads, disk, replica, onDamage: guard.onDamage });
   const nodeParts = nodePartsOf({ node, run: boot, events, replica, s3 });
-  return { disk, lanes, diskWatch, log, receiptKeys, replica, laneReads, nodeParts };
+  const traits = new Traits(nodeParts, ownTraitsOf(node, replica.birth, daemon.options));
+  return { disk, lanes, diskWatch, log, receiptKeys, replica, laneReads, nodeParts, traits };
 }

@@ -122,7 +122,7 @@ function openVolumes(daemon: DaemonState, { disk, lanes }: OpenMember): Volumes 
 
 function followCluster(
   daemon: DaemonState,
-  { replica, log, nodeParts }: OpenMember,
+  { replica, log, nodeParts, traits }: OpenMember,
   volumes: Volumes,
 ): Pick<OpenServices, "zones" | "reservations" | "stopNotice"> {
   const { node, events, lifecycle } = daemon;
@@ -133,7 +133,7 @@ function followCluster(
   const stopNotice = new StopNotice(nodeParts);
   lifecycle.defer(startAuthorityChore(daemon, nodeParts, events));
   lifecycle.defer(startTakeOverChore(daemon, nodeParts));
-  lifecycle.defer(startUpkeepChores(reservations, log, events));
+  lifecycle.defer(startUpkeepChores(reservations, traits, log, events));
   return { zones, reservations, stopNotice };
 }
 

@@ -13,6 +13,7 @@ import type { WaitReport } from "../../../operations/join/wait-report.ts";
 import { pendingStep } from "../../../operations/missing.ts";
 import { recoverLoneBackup } from "../../directory/recover.ts";
 import { startPrepared } from "../../join/prepared.ts";
+import { protectionOf } from "../../join/settings.ts";
 import { IoActivity } from "../../store/activity.ts";
 import { birthOf } from "../../store/birth.ts";
 import { type Disk, openDisk } from "../../store/disk.ts";
@@ -70,7 +71,8 @@ async function awaitAdmission(daemon: DaemonState, disk: Disk): Promise<void> {
   const signal = options.signal ?? new AbortController().signal;
   const callers = new RecentCallers(REAL_CLOCK);
   daemon.callers = callers;
-  if (await startPrepared({ node, disk, events, callers, signal, onWait }))
+  const protection = protectionOf(options.starting?.settings ?? {}, node);
+  if (await startPrepared({ node, disk, events, callers, signal, protection, onWait }))
     events.info("admitted to the cluster", { disk: toHex(birthOf(disk, node.dir)) });
   daemon.firstStart = null;
   daemon.missing = missing;
