@@ -119,7 +119,7 @@ test("a compare and its write share one timeout", async () => {
   const GIVEN_MS = 200;
   const timeoutsMs: number[] = [];
   using node = new FakeNode("a", async (head) => {
-    if (head.startsWith("GET /health")) return answer("{}", { "x-cairn-release": 8 });
+    if (head.startsWith("GET /health")) return answer("{}", { "x-cairn-release": 9 });
     timeoutsMs.push(Number(/x-cairn-timeout-ms: (\d+)/i.exec(head)?.[1]));
     for (const untilMs = performance.now() + GIVEN_MS; performance.now() < untilMs;)
       await Bun.sleep(GIVEN_MS);

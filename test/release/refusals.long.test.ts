@@ -72,6 +72,14 @@ test("`node install` refuses beside a member of 0.9.0 while it plans, so before 
   expect(await plan()).toMatchObject({ status: 0 });
 }, 60_000);
 
+test("a command refuses a node whose header has a number below the floor", async () => {
+  const answer = { id: "a", version: "cairn 0.9.0 (unknown)", ready: true, missing: [] };
+  const headers = { "x-cairn-release": String(FLOOR_FORMAT - 1) };
+  using node = serve(() => Response.json(answer, { headers }));
+  const { stderr } = await cairn(["kv", "put", "k", "v", "--cluster", node.url.origin]);
+  expect(stderr).toContain("a runs 0.9.0 or older");
+});
+
 test("`node finalize` does not take a node of 0.10.0 at its word that all is finalized", async () => {
   const answer = { id: "a", version: "cairn 0.10.0 (unknown)", ready: true, missing: [] };
   using node = serve(() =>

@@ -6,6 +6,7 @@
 import { RELEASE_HEADER } from "../admin/table.ts";
 import { futureOf } from "../host/task.ts";
 import type { AdminDeps, Clock } from "../operations/deps.ts";
+import { isAcceptedRelease } from "../operations/floor.ts";
 import { monotonicMs } from "../os/clock.ts";
 import { fetchAdmin, mustBeAboveFloor, parseAdminReply } from "./admin-client.ts";
 
@@ -22,7 +23,7 @@ export const REAL_ADMIN_DEPS: AdminDeps = {
   ...REAL_CLOCK,
   *admin(node, route, timeoutMs, ...conditions) {
     const reply = yield* futureOf(fetchAdmin(node, route, timeoutMs, ...conditions));
-    if (route === "GET /health" && !reply.headers.has(RELEASE_HEADER))
+    if (route === "GET /health" && !isAcceptedRelease(reply.headers.get(RELEASE_HEADER)))
       yield* futureOf(mustBeAboveFloor(node, timeoutMs));
     return parseAdminReply(node, route, reply);
   },

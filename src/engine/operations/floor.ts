@@ -20,6 +20,9 @@ export const belowFloorError = (node: string): EngineError =>
 export const isBelowFloor = (version: string): boolean =>
   Bun.semver.satisfies(version.split(" ")[1] ?? "0.0.0", `>0.0.0 <${FLOOR_RELEASE}`);
 
+/** Whether the release's number in a header is at the floor or above. Older releases send none. */
+export const isAcceptedRelease = (header: string | null): boolean => Number(header) >= FLOOR_FORMAT;
+
 /** Throws OLD_RELEASE if an empty node could not read the cluster's `format`. One that tells no release is below the floor. */
 export function mustReadFormat(node: string, release: number | undefined, format: number): void {
   if (release === undefined) throw belowFloorError(node);
