@@ -60,7 +60,12 @@ export class SettingsCluster extends Cluster {
   }
 
   /** `options` replace or extend the usual ones. Does not wait for the node. */
-  begin(name: string, listed: Iterable<string>, options: Record<string, string | true> = {}): void {
+  begin(
+    name: string,
+    listed: Iterable<string>,
+    options: Record<string, string | true> = {},
+    program = this.bench.program,
+  ): void {
     const usual = {
       dir: this.path(name),
       name,
@@ -71,7 +76,7 @@ export class SettingsCluster extends Cluster {
     const words = Object.entries({ ...usual, ...options }).map(([option, value]) =>
       value === true ? `--${option}` : `--${option}=${value}`,
     );
-    this.spawn(name, [...this.bench.program, "node", "run", "--stdin", ...words]);
+    this.spawn(name, [...program, "node", "run", "--stdin", ...words]);
   }
 
   async loseDisk(name: string): Promise<void> {

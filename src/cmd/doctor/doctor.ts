@@ -24,7 +24,7 @@ import { type NodeOwedRow, type NodeWaitRow, owedLine, waitLine } from "./waitin
 const FOUND_PROBLEMS = 8;
 const WAITING_HINT = "  `cairn debug waiting` lists all that waits";
 /** The checks that need a node's report from `/doctor`. */
-const MACHINE_CHECKS = ["clocks", "descriptors", "key-files", "ports"];
+const MACHINE_CHECKS = ["clocks", "settings", "descriptors", "key-files", "ports"];
 
 type Report = {
   readonly ok: boolean;

@@ -30,7 +30,13 @@ import { doctorAnswerOf } from "./routes.ts";
 import type { RunningNode } from "./running-node.ts";
 
 /** The checks of `cairn doctor` that judge a real machine or binary. */
-export const SKIPPED_CHECKS: readonly string[] = ["versions", "descriptors", "key-files", "ports"];
+export const SKIPPED_CHECKS: readonly string[] = [
+  "versions",
+  "settings",
+  "descriptors",
+  "key-files",
+  "ports",
+];
 export const NODE_DOWN_TEXT = "it does not run";
 
 /** The assessment behind `cairn status`. */
