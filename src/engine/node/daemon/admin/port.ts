@@ -300,7 +300,7 @@ export function adminView(parts: DaemonState): AdminView {
         parts.requireServices("log").terms.promote({ epoch, backupquorum, key: parseKeySeed(key) }),
       ...replicaHandlers((call) => operatorOf(parts, askFor(call))),
       ...volumeHandlers((call) => parts.requireServices("volume service").volumes.answer(call)),
-      ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }),
+      ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }, () => s3.publicUrl),
       ...backups.handlers,
       ...settingsHandlers(() => parts.requireServices().settings),
       ...requestHandlers(parts.requests),
@@ -348,15 +348,16 @@ const processMetrics = ({ marks, damage }: DaemonState): Metric[] => [
 ];
 
 const s3Handlers = (
-  { admin, signIn, secret, publicUrl }: S3Host,
+  { admin, signIn, secret }: S3Host,
   node: NodeIdentity,
+  publicUrl: () => string | null,
 ): AdminHandlers<RoutesBelow<"/s3/">> => ({
   "GET /s3/status": ({ isReader }) =>
     isReader ? withoutObjectKeys(admin.status()) : admin.status(),
   "GET /s3/access": async () => ({
     ...(await admin.access()),
     node,
-    publicUrl: publicUrl ?? undefined,
+    publicUrl: publicUrl() ?? undefined,
   }),
   "GET /s3/keys": ({ query }) => toPromise(listKeys(admin, query.get("digests") !== null)),
   "POST /s3/keys": ({ body }) => toPromise(createKey(admin, body)),
