@@ -68,6 +68,7 @@ async function start(name: string, lines = "") {
   const service = new SettingsService({
     node: config.node,
     live: config.settings,
+    renewCertificate: async () => {},
     events: { info() {}, warn() {} },
     secret: { require: () => keyring, keyring: () => keyring, status: () => ({ isAgreed: true }) },
     replica: { chosen: (read: (view: unknown) => unknown) => read(view) },

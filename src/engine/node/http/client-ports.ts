@@ -113,6 +113,13 @@ export class ClientPorts {
     });
   }
 
+  /** Issues the node's own certificate again if it is due, or lacks a name of the settings. */
+  renew(): Promise<void> {
+    return this.inTurn(async () => {
+      if (await this.issuer?.renew()) await this.reload();
+    });
+  }
+
   /** Lists what TLS still needs: clients cannot trust the certificate of a provisional authority. */
   missing(): PendingStep[] {
     const detail = "TLS waits for the cluster's authority, which follows from the cluster secret";
@@ -237,11 +244,8 @@ export class ClientPorts {
       if (!existsSync(this.node.tls?.ca ?? "")) throw error;
     });
     const jobs = new PeriodicJobs(this.events, "watch");
-    const renew = async (): Promise<void> => {
-      if (await issuer.renew()) await this.reload();
-    };
     const everyMs = Math.min(RENEWAL_CHECK_MS, auto.lifetimeMs / 12);
-    jobs.repeat(everyMs, "certificate not renewed", () => this.inTurn(renew));
+    jobs.repeat(everyMs, "certificate not renewed", () => this.renew());
     return () => jobs.close();
   }
 

@@ -32,6 +32,8 @@ export type SettingsParts = Pick<NodeParts, "ask" | "replica"> & {
   readonly live: LiveSettings;
   readonly secret: ClusterSecret;
   readonly events: EventLog;
+  /** The node's own certificate names the domains of S3 and of the websites. */
+  renewCertificate(): Promise<void>;
 };
 
 export class SettingsService {
@@ -63,7 +65,11 @@ export class SettingsService {
         yield* futureOf(save());
       },
     });
-    live.onChange((changed) => events.info("settings applied", { keys: changed.join() }));
+    live.onChange((changed) => {
+      events.info("settings applied", { keys: changed.join() });
+      // The periodic renewal tries again, and reports a failure.
+      this.saving = this.saving.then(parts.renewCertificate).catch(() => {});
+    });
     const overruled = live.report().flatMap(({ key, names }) => (names === null ? [] : key));
     if (overruled.length > 0)
       events.warn("the cluster has other values than this node's files", {

@@ -300,7 +300,11 @@ export function adminView(parts: DaemonState): AdminView {
         parts.requireServices("log").terms.promote({ epoch, backupquorum, key: parseKeySeed(key) }),
       ...replicaHandlers((call) => operatorOf(parts, askFor(call))),
       ...volumeHandlers((call) => parts.requireServices("volume service").volumes.answer(call)),
-      ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }, () => s3.publicUrl),
+      ...s3Handlers(
+        s3,
+        { id: config.node.self.name, fingerprint: fingerprintOf(config.node) },
+        () => s3.publicUrl,
+      ),
       ...backups.handlers,
       ...settingsHandlers(() => parts.requireServices().settings),
       ...requestHandlers(parts.requests),

@@ -53,7 +53,14 @@ export async function openServices(
   lifecycle.defer(() => lifecycle.isGraceful && toPromise(stepAside(nodeParts)));
   const finalizer = new Finalizer(nodeParts);
   const live = config.settings;
-  const settings = new SettingsService({ ...nodeParts, node, live, secret: s3.secret, events });
+  const settings = new SettingsService({
+    ...nodeParts,
+    node,
+    live,
+    secret: s3.secret,
+    events,
+    renewCertificate: () => daemon.clients.renew(),
+  });
   lifecycle.defer(() => settings.close());
   config.stateBackupQuorum = (quorum) => settings.change({ "merge.backupquorum": String(quorum) });
   const compactor = compactorOf(node.dir, member);

@@ -31,7 +31,7 @@ import {
   rowKeys,
 } from "../../metadata/schema.ts";
 import { isSpreadWalkDue } from "../../metadata/spreads.ts";
-import { commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
+import { commit, DEFAULT_SETTINGS, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Placement } from "../placement.ts";
 import { askRoom, type Room } from "../room.ts";
 import { type FormPlan, fileBytesIn, needsRepair } from "../shard-placement.ts";
@@ -271,8 +271,9 @@ export class Converter {
     if (pass.isWindowFull) return false;
     window.add(chunk.id);
     const { deps } = this.parts;
-    const buildMs =
-      (1_000 * (owedBytes.get(deps.self) ?? fileBytes)) / deps.settings.rebalanceBytesPerSecond;
+    // The setting can drop to 0 during a round.
+    const rate = deps.settings.rebalanceBytesPerSecond || DEFAULT_SETTINGS.rebalanceBytesPerSecond;
+    const buildMs = (1_000 * (owedBytes.get(deps.self) ?? fileBytes)) / rate;
     if (!this.deadlinesMs.has(chunk.id))
       this.deadlinesMs.set(chunk.id, deps.monotonicMs() + STALL.afterMs + STALL.factor * buildMs);
     return true;

@@ -216,7 +216,7 @@ export function* moveAtRate(
     yield* sleep(deps, Math.ceil(1_000 * seconds), "rebalance");
   }
   for (const batch of batchesOf(files, Math.min(rate, CHUNK_BATCH_BYTES_MAX), costOf)) {
-    if (!mayMove())
+    if (rate === 0 || !mayMove())
       throw new EngineError("UNAVAILABLE", "chunks move only while all answer and there is room");
     yield* repairer.pace.hold(move(batch));
   }
