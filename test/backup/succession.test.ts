@@ -33,7 +33,11 @@ const OLD = {
   publicUrls: ["https://s3.example"],
 };
 const SILENT: Sighting = { address: "alpha:7102", clusterId: null };
-const SETTINGS = { "requests.webhook": "https://hooks.example" };
+const SETTINGS = {
+  "requests.webhook": "https://hooks.example",
+  "webhook.orders.endpoint": "https://orders.example",
+  "webhook.orders.authToken": "token",
+};
 const DONE: Answer = { kind: "cluster.is", version: 1, members: [] };
 
 test("only a restore onto named machines can be a successor", () => {
@@ -62,6 +66,7 @@ function trialNode() {
     row: restoredRow.encode({ old: OLD, isTrial: true, saved }),
     runsAsTrial: true,
     sightings: [SILENT],
+    stated: [] as string[],
     adopted: {} as object,
   };
   const view = { get: () => ({ value: state.row, version: 1 }) } as unknown as View;
@@ -78,10 +83,10 @@ function trialNode() {
         return DONE;
       }),
     lookFor: () => immediateTask(() => state.sightings),
-    adopt: (settings) =>
+    statedKeys: () => immediateTask(() => state.stated),
+    set: (settings) =>
       immediateTask(() => {
         state.adopted = settings;
-        return Object.keys(settings);
       }),
     runsAsTrial: () => state.runsAsTrial,
     stopRunningAsTrial: () =>
@@ -105,6 +110,13 @@ test("a take-over is refused while the old cluster answers, and is final afterwa
   expect([row().isTrial, state.runsAsTrial, state.adopted]).toEqual([false, false, SETTINGS]);
   await toPromise(parts.ask({ kind: "cluster.restored", saved }));
   expect(await toPromise(takeOver(parts, false))).toMatchObject({ hadTakenOver: true });
+});
+
+test("a destination that the cluster states wins, and gets no saved token", async () => {
+  const { state, parts } = trialNode();
+  state.stated = ["webhook.orders.endpoint", "requests.reads"];
+  await toPromise(takeOver(parts, false));
+  expect(Object.keys(state.adopted)).toEqual(["requests.webhook"]);
 });
 
 test("after a rotation, only the new secret opens the saved settings", async () => {

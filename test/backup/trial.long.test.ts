@@ -223,6 +223,7 @@ test("nothing that a trial hands out, copies or saves reaches the real cluster",
 });
 
 test("once the old cluster has stopped, a restore makes a successor, and a trial can take over", async () => {
+  const publicUrl = live.ready.nodes[0]?.s3;
   await live.stopUp();
   expect(await restoreAs("heir", "--peers", "a=127.0.9.1")).toMatchObject({ isTrial: false });
   expect(readFileSync(path("heir", "a", "config.toml"), "utf8")).toContain("publicUrl");
@@ -231,10 +232,20 @@ test("once the old cluster has stopped, a restore makes a successor, and a trial
   });
 
   const heir = trial as SigningCluster;
+  await must(heir, "secret", "rotate", "--yes");
   expect(await must(heir, "backup", "take-over", "--yes")).toContain("has taken over from");
   expect(await must(heir, "backup", "take-over")).toContain("already");
   const configs = () => heir.ids.map((_, at) => readFileSync(heir.path(at, "config.toml"), "utf8"));
   await eventually(configs, (all) => all.every((text) => !text.includes("trial")));
+  await eventually(
+    () => must(heir, "env", "--json"),
+    (text) => JSON.parse(text).AWS_ENDPOINT_URL === publicUrl,
+  );
+  await must(heir, "s3", "bucket", "create", "after");
+  await eventually(
+    () => events.length,
+    (count) => count > 0,
+  );
   expect(await create(heir, path("backups"))).toMatchObject({ backup: 3 });
   // The newest backup is of a cluster that runs, so an older one of the dead cluster makes no successor.
   expect(await restoreAs("older", "2", "--peers", "a=127.0.9.1")).toMatchObject({ isTrial: true });

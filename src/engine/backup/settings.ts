@@ -194,16 +194,16 @@ export function settingsToRestore(
     const entry = settingOf(key);
     const fate = fateOf(entry, isTrial);
     const isForOldLog = isNewLog && ["merge", "publish"].includes(entry?.section ?? "");
+    const lacksFile = key === "merge.witnessPolicy" && witnessPolicy === undefined;
     if (entry !== null && fate === "restored")
       sections[entry.section] = {
         ...sections[entry.section],
         [entry.name]: value as Section[string],
       };
-    else if (fate === "saved" && !isForOldLog) outward[key] = value;
+    else if (fate === "saved" && !isForOldLog && !lacksFile) outward[key] = value;
     else leftOut.push(key);
   }
-  if (witnessPolicy !== undefined && "merge.witnessPolicy" in outward)
-    outward["merge.witnessPolicy"] = POLICY_FILE;
+  if ("merge.witnessPolicy" in outward) outward["merge.witnessPolicy"] = POLICY_FILE;
   const { merge, ...settings } = sections;
   const knobs = { ...merge } as Record<string, number | string>;
   const notes: string[] = [];

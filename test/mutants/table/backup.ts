@@ -22,6 +22,11 @@ export const backupMutants: readonly Mutant[] = [
     edits: [["operations/restored/take-over", "sign !== null", "false"]],
   },
   {
+    name: "backup.saved-token-goes-to-another-receiver",
+    test: ["backup/succession", "gets no saved token"],
+    edits: [["!stated.has(«destinationOf(key)»)", "key"]],
+  },
+  {
     name: "backup.trial-keeps-public-address",
     test: ["backup/settings", "destinations wait for the take-over"],
     edits: [["entry.isOutward && isTrial", "false"]],

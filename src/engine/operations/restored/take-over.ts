@@ -34,8 +34,10 @@ export type TakeOverParts = Pick<NodeParts, "ask"> & {
   /** The cluster's secrets, or null while this node lacks the current one. */
   keyring(): Keyring | null;
   lookFor(old: OldCluster, rootKey: S3Credentials | null): Task<readonly Sighting[]>;
-  /** Gives the cluster those of the settings that nobody states yet, and returns their keys. */
-  adopt(settings: SavedForTakeOver["settings"]): Task<readonly string[]>;
+  /** The keys of the settings that a command or a member's files have stated, also those that a trial ignores. */
+  statedKeys(): Task<readonly string[]>;
+  /** Does what `cairn config set` does. */
+  set(settings: SavedForTakeOver["settings"]): Task;
   /** Whether this node's own settings say that it belongs to a trial. */
   runsAsTrial(): boolean;
   stopRunningAsTrial(): Task;
@@ -56,21 +58,28 @@ export function* takeOver(
   const { old, isTrial: wasTrial } = row;
   const facts = { source: old.ids[0] ?? "", wasTrial, hadTakenOver: row.saved === null };
   if (row.saved === null) return { ...facts, settings: [] };
-  const { rootKey, settings } = openSaved(row.saved, parts.keyring());
+  const { rootKey, settings: saved } = openSaved(row.saved, parts.keyring());
   const sightings = yield* parts.lookFor({ ...old, ids: [...old.ids, clusterId] }, rootKey);
   const sign = oldClusterSign(old, sightings, clusterId);
   if (sign !== null)
     throw new EngineError("NOT_ALLOWED", `this cluster cannot take over, since ${sign}`, {
       hint: "stop every node of the old cluster for good, and run this again",
     });
-  if (isDryRun) return { ...facts, settings: Object.keys(settings) };
+  const stated = new Set((yield* parts.statedKeys()).map(destinationOf));
+  const wanted = Object.entries(saved).filter(([key]) => !stated.has(destinationOf(key)));
+  const answer = { ...facts, settings: wanted.map(([key]) => key) };
+  if (isDryRun) return answer;
   // The settings come first, so that an interrupted take-over still has them.
-  const adopted = yield* parts.adopt(settings);
+  if (wanted.length > 0) yield* parts.set(Object.fromEntries(wanted));
   expectKind(yield* ask({ kind: "cluster.restored", saved: null }), "cluster.is");
   expectKind(yield* ask({ kind: "cluster.read" }), "cluster.is");
   yield* followRestored(parts);
-  return { ...facts, settings: [...adopted] };
+  return answer;
 }
+
+/** An address and its credentials count as one, so that no saved token goes to another receiver. */
+const destinationOf = (key: string): string =>
+  /^(webhook\..+\.|requests\.webhook|publish\.)/.exec(key)?.[0] ?? key;
 
 /** Nothing is left of the saved settings if the cluster secret was given up since. */
 function openSaved(sealed: Uint8Array, keyring: Keyring | null): SavedForTakeOver {

@@ -5,7 +5,8 @@ import type { AnswerTo } from "../../../admin/table.ts";
 import { trustOfNode } from "../../../calls/client-trust.ts";
 import { lookForOldCluster } from "../../../calls/old-cluster.ts";
 import { withValues } from "../../../config/checked-edit.ts";
-import { futureOf, immediateTask, taskOf, toPromise } from "../../../host/task.ts";
+import { statedValueOf } from "../../../config/settings/commanded.ts";
+import { futureOf, taskOf, toPromise } from "../../../host/task.ts";
 import type { NodeParts } from "../../../operations/deps.ts";
 import {
   followRestored,
@@ -13,25 +14,39 @@ import {
   type TakeOverParts,
   takeOver,
 } from "../../../operations/restored/take-over.ts";
+import type { SettingsKeeper } from "../../../operations/settings/keeper.ts";
 import { BEAT_MS } from "../../../os/beat.ts";
 import { random } from "../../../os/random.ts";
 import { PeriodicJobs } from "../chores.ts";
 import type { DaemonState } from "../state.ts";
 
-const takeOverPartsOf = ({ config, s3, events }: DaemonState, parts: NodeParts): TakeOverParts => ({
-  ...parts,
-  clusterId: config.node.clusterId.toHex(),
-  random,
-  keyring: () => s3.secret.keyring(),
-  lookFor: (old, rootKey) => taskOf(lookForOldCluster(old, rootKey, trustOfNode(config.node))),
-  adopt: () => immediateTask(() => []),
-  runsAsTrial: () => config.node.isTrial,
-  *stopRunningAsTrial() {
-    yield* futureOf(config.take((text) => withValues(text, { cluster: { trial: undefined } })));
-    Object.assign(config.node, { isTrial: false });
-    events.info("the cluster has taken over, and is no trial any more", {});
-  },
-});
+function takeOverPartsOf(daemon: DaemonState, parts: NodeParts): TakeOverParts {
+  const { config, s3, events } = daemon;
+  const keeper = (): SettingsKeeper => daemon.requireServices().settings.keeper;
+  return {
+    ...parts,
+    clusterId: config.node.clusterId.toHex(),
+    random,
+    keyring: () => s3.secret.keyring(),
+    lookFor: (old, rootKey) => taskOf(lookForOldCluster(old, rootKey, trustOfNode(config.node))),
+    *statedKeys() {
+      yield* keeper().catchUp();
+      return Object.keys(config.settings.ledger?.settings ?? {});
+    },
+    set(settings) {
+      const stated = Object.entries(settings).map(([key, value]) => [
+        key,
+        statedValueOf(key, JSON.stringify(value)),
+      ]);
+      return keeper().command(Object.fromEntries(stated));
+    },
+    runsAsTrial: () => config.node.isTrial,
+    *stopRunningAsTrial() {
+      yield* futureOf(config.take((text) => withValues(text, { cluster: { trial: undefined } })));
+      events.info("the cluster has taken over, and is no trial any more", {});
+    },
+  };
+}
 
 /** Whether the cluster is a trial. While the store is closed, the node's own settings say so. */
 export const isTrial = ({ member, config, isClosing }: DaemonState): boolean =>
