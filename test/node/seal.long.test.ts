@@ -182,6 +182,9 @@ test("without the key, a copy of a directory neither joins nor decrypts, and a b
   writeFileSync(inFolder("passphrase"), "the passphrase of the backup");
   const passphrase = ["--password-file", inFolder("passphrase")];
   await must("backup", "create", "--init", "--to", `dir:${inFolder("backups")}`, ...passphrase);
+  // A drill needs no seal key.
+  const drill = await cluster.bench.run("backup", "drill", inFolder("backups"), ...passphrase);
+  expect(drill.status, drill.stderr).toBe(0);
   const stolen = inFolder("stolen");
   cpSync(cluster.path("b"), stolen, { recursive: true });
   rmSync(inFolder("seal-key"));

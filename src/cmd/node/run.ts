@@ -59,7 +59,7 @@ export const nodeRun = command({
   finishesUnread: true,
   summary: "Run a node in the foreground",
   details:
-    "With --single, or with --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nA new cluster with --peers gets --tls auto, and a log token, so that only the admin token adds entries. `--tls off` and `--log-token-file=` leave those out. A node that joins takes what its cluster has.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN, CAIRN_LOG_TOKEN, CAIRN_SEAL_KEY, CAIRN_S3_SECRET_KEY and CAIRN_S3_IDENTITIES take the values themselves. Settings are written into config.toml, and stay there until an empty option removes them. A start that fails leaves them as they were. An empty variable does that too, except to tokens, TLS, the seal key and --listen.",
+    "With --single, or with --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nA new cluster with --peers gets --tls auto, and a log token, so that only the admin token adds entries. `--tls off` and `--log-token-file=` leave those out. A node that joins takes what its cluster has, and is refused without the sealing or the client certificates of its members.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN, CAIRN_LOG_TOKEN, CAIRN_SEAL_KEY, CAIRN_S3_SECRET_KEY and CAIRN_S3_IDENTITIES take the values themselves. Settings are written into config.toml, and stay there until an empty option removes them. A start that fails leaves them as they were. An empty variable does that too, except to tokens, TLS, the seal key and --listen.",
   args: [],
   options: runOptions,
   errors: [
@@ -70,6 +70,7 @@ export const nodeRun = command({
     "BAD_CONFIG",
     "IDENTITY_MODE",
     "SEAL_KEY",
+    "UNAVAILABLE",
     "STORE_CORRUPT",
     "STORE_TRUNCATED",
     "STORE_SYNC_FAILED",
