@@ -240,8 +240,17 @@ test("until the upgrade is finalized nothing is stored, and then no node changes
   ]);
 });
 
+test("a cluster whose files name nothing writes no row, and its first edit counts for all", async () => {
+  const [, b] = await startAll();
+  expect(settingsRowIn(view)).toBeNull();
+  await start("a", '[s3]\ndomain = "s3.test"\n');
+  await b.look();
+  expect([b.node.s3.domain, findingsOf(b)]).toEqual(["s3.test", []]);
+});
+
 test("a row that another node has just replaced is not overwritten", async () => {
-  await startAll();
+  const [a] = await startAll();
+  await a.set({ "s3.reads": "local" });
   const row = settingsRowIn(view)!;
   expect(decideSettings({ kind: "cluster.settings", ...row }, view, DONE)).toMatchObject({
     ops: [],

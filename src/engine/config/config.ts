@@ -35,7 +35,7 @@ import { readTls, type TlsFiles } from "./security-config.ts";
 import { MEMBERS_MAX } from "./settings/cluster-settings.ts";
 import { readSettingsCopy } from "./settings/copy.ts";
 import { endpointSchema, hexSchema, nodeNameSchema, publicKeySchema } from "./settings/schemas.ts";
-import { effectiveValues, heeded, type OwnSettings, readSharedParts } from "./settings/shared.ts";
+import { effectiveValues, heeded, type OwnSettings, readSharedParts } from "./settings/overlay.ts";
 import { readGivenValues, SettingValues } from "./settings/values.ts";
 import {
   choiceSchema,

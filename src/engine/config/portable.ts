@@ -7,7 +7,7 @@ import { type NodeSettings, parseNodeSettings, readConfig } from "./config.ts";
 import { withoutDataSection } from "./data-config.ts";
 import { readWebhooks } from "./s3-config.ts";
 import { OLD_TOKEN_NAMES, TOKEN_NAMES } from "./security-config.ts";
-import { effectiveValues } from "./settings/shared.ts";
+import { effectiveValues } from "./settings/overlay.ts";
 import { SETTINGS, settingOf } from "./settings/table.ts";
 import { type GivenValues, SettingValues } from "./settings/values.ts";
 

@@ -16,7 +16,7 @@ import {
   statedIn,
   withOwnFiles,
   withReachableValues,
-} from "../../config/settings/shared.ts";
+} from "../../config/settings/overlay.ts";
 import { SETTINGS, settingOf } from "../../config/settings/table.ts";
 import { type GivenValues, mixed, SettingValues } from "../../config/settings/values.ts";
 import { QUORUMS } from "../../operations/members/roles.ts";

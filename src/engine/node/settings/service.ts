@@ -10,7 +10,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeConfig } from "../../config/config.ts";
 import { statedValueOf } from "../../config/settings/commanded.ts";
 import { writeSettingsCopy } from "../../config/settings/copy.ts";
-import { filesOf, SHARED_DEFAULTS } from "../../config/settings/shared.ts";
+import { filesOf, SHARED_DEFAULTS } from "../../config/settings/overlay.ts";
 import { settingOf } from "../../config/settings/table.ts";
 import { requireWitnessPolicy } from "../../config/witness-config.ts";
 import { futureOf, toPromise } from "../../host/task.ts";

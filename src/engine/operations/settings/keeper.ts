@@ -112,10 +112,12 @@ export class SettingsKeeper {
       const stored = this.stored();
       if (stored === null) return;
       const { row, members } = stored;
-      const before = row === null ? newLedger(members) : this.opened(row);
+      const before = row === null ? this.unstored(members) : this.opened(row);
       const next = this.decide(before, members, command);
       const isRotated = Boolean(row?.secretId) && row?.secretId !== parts.keyring().id;
-      if (isRotated || !Bun.deepEquals(next, before)) {
+      // While nobody names any setting, the nodes' copies say all, and the store stays as it is.
+      const isSilent = row === null && Object.keys(next.settings).length === 0;
+      if (!isSilent && (isRotated || !Bun.deepEquals(next, before))) {
         const version = (row?.version ?? 0) + 1;
         const answer = yield* parts.ask({
           kind: "cluster.settings",
@@ -128,12 +130,18 @@ export class SettingsKeeper {
         return void (yield* attempt(this.change(null)));
       }
       const basis = this.basisOf(stored);
-      parts.adopt(before);
+      parts.adopt(next);
       yield* parts.save();
       this.basis = basis;
       return;
     }
     throw new EngineError("NOT_READY", "the cluster's settings keep changing");
+  }
+
+  /** The ledger of a cluster without the row. The node's copy knows whether its files have changed since. */
+  private unstored(members: readonly string[]): Ledger {
+    const copy = this.parts.adopted();
+    return copy?.version === 0 ? copy : newLedger(members);
   }
 
   /** Decrypts the row. After a rotation that gave up its secret, the node's own copy takes its place. */
