@@ -34,8 +34,8 @@ import { openConfig, sealConfig } from "./seal/texts.ts";
 import { readTls, type TlsFiles } from "./security-config.ts";
 import { MEMBERS_MAX } from "./settings/cluster-settings.ts";
 import { readSettingsCopy } from "./settings/copy.ts";
-import { endpointSchema, hexSchema, nodeNameSchema, publicKeySchema } from "./settings/schemas.ts";
 import { effectiveValues, heeded, type OwnSettings, readSharedParts } from "./settings/overlay.ts";
+import { endpointSchema, hexSchema, nodeNameSchema, publicKeySchema } from "./settings/schemas.ts";
 import { readGivenValues, SettingValues } from "./settings/values.ts";
 import {
   choiceSchema,

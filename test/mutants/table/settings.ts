@@ -153,4 +153,36 @@ export const settingsMutants: readonly Mutant[] = [
     "row?.isRevoked === true",
     "false",
   ]),
+  tested("row-overwritten", "settings/keeper", "has just replaced", [
+    "row.version !== (settingsRowIn(view)?.version ?? 0) + 1",
+    "false",
+  ]),
+  tested("lagging-store-counts", "settings/keeper", "whose store lags", [
+    "«row.version > (this.parts.adopted()?.version ?? 0)»;",
+    "true",
+  ]),
+  tested("secret-in-the-clear", "settings/keeper", "a secret is encrypted", [
+    "«isSecret(key)» ? { ...each",
+    "false",
+  ]),
+  tested("contradiction-stored", "settings/keeper", "is refused, and nothing", [
+    "if («refusal !== null») throw refusal;\n    return next;",
+    "false",
+  ]),
+  tested("files-contradict-others", "settings/keeper", "files that contradict", [
+    "«conflict === null» ? stated : current",
+    "true",
+  ]),
+  tested("shared-before-finalizing", "settings/keeper", "until the upgrade is finalized", [
+    "clusterFormatOf(view) < SHARED_SETTINGS_FORMAT",
+    "false",
+  ]),
+  tested("lost-disk-withdraws", "settings/ledger", "withdraws nothing", [
+    "members.length > 0 || «each === keep»",
+    "false",
+  ]),
+  tested("founders-overruled", "settings/ledger", "keep their values", [
+    '«disagrees» ? "differs"',
+    "false",
+  ]),
 ];

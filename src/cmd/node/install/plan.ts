@@ -15,8 +15,8 @@ import { isSealed, readSealRecord } from "../../../engine/config/seal/record.ts"
 import { SEAL_KEY_VARIABLE } from "../../../engine/config/seal/sources.ts";
 import { hasSealedWord } from "../../../engine/config/seal/words.ts";
 import { DISK_MARKER_FILE } from "../../../engine/node/data-disks/marks.ts";
+import { mustBeFree } from "../../../engine/node/directory/failed-start.ts";
 import { consoleAddress } from "../../../engine/node/join/listen.ts";
-import { mustBeFree } from "../../../engine/node/join/remembered.ts";
 import { type Peer, parsePeers } from "../../../engine/node/join/settings.ts";
 import {
   changedVariables,

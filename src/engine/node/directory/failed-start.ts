@@ -8,7 +8,7 @@ import type { ConfigValues } from "../../config/checked-edit.ts";
 import { CONFIG_FILE, readConfig, storedConfigText } from "../../config/config.ts";
 import { SINGLE_NODE_MARKER } from "../../config/contents.ts";
 import { parseToml } from "../../config/toml-section.ts";
-import { LOOPBACK_HOST, listenError, parseEndpoint } from "../../os/endpoint.ts";
+import { type Endpoint, LOOPBACK_HOST, listenError, parseEndpoint } from "../../os/endpoint.ts";
 import { lockFile } from "../../os/lock.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import { replaceFile, rewriteFile } from "../../os/replace-file.ts";
@@ -44,14 +44,16 @@ export async function restoreSettings(saved: SavedSettings, started = saved): Pr
   return true;
 }
 
-/**
- * Throws CANNOT_LISTEN unless these ports, each `[HOST:]PORT`, can be opened together. A new node has no
- * earlier settings to return to, so it tries them first.
- */
-export function mustBeFreePorts(ports: readonly string[]): void {
+/** Tries these ports, each `[HOST:]PORT`. A new node has no earlier settings to return to, so it does that first. */
+export const mustBeFreePorts = (ports: readonly string[]): void =>
+  mustBeFree(
+    ports.map((text) => parseEndpoint(text) ?? { host: LOOPBACK_HOST, port: Number(text) }),
+  );
+
+/** Throws CANNOT_LISTEN unless these addresses can be opened together. */
+export function mustBeFree(ports: readonly Endpoint[]): void {
   using listeners = new DisposableStack();
-  for (const text of ports) {
-    const at = bindAddressOf(parseEndpoint(text) ?? { host: LOOPBACK_HOST, port: Number(text) });
+  for (const at of ports.map(bindAddressOf)) {
     try {
       const listener = Bun.listen({ hostname: at.host, port: at.port, socket: { data() {} } });
       listeners.defer(() => listener.stop(true));

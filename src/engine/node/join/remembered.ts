@@ -2,6 +2,7 @@
  * The machine's settings that the table marks as remembered (docs/design/founding.md#protections): what a
  * node records of them, and which of them its next disk can take back.
  */
+
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
@@ -11,36 +12,28 @@ import { isSealed } from "../../config/seal/record.ts";
 import { SETTINGS, settingOf } from "../../config/settings/table.ts";
 import { protectionsOf } from "../../operations/join/protection.ts";
 import type { OwnTraits, RememberedSetting } from "../../operations/members/traits.ts";
-import { type Endpoint, listenError } from "../../os/endpoint.ts";
-import { bindAddressOf } from "../../os/own-name.ts";
+import { isLoopback } from "../../os/endpoint.ts";
 import { REMEMBERED_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import type { DaemonOptions } from "../daemon/start.ts";
+import { mustBeFree } from "../directory/failed-start.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { StartSettings } from "./settings.ts";
 
 export function ownTraitsOf(
   node: NodeSettings,
   birth: Uint8Array,
-  { starting, console }: Pick<DaemonOptions, "starting" | "console">,
+  { starting, console, listed }: Pick<DaemonOptions, "starting" | "console" | "listed">,
 ): OwnTraits {
+  // `cairn up` gives each of its nodes a console port by itself.
+  const isLocal = listed === undefined && isLoopback(node.self.peer.host);
   const settings = node.settings
-    .filter(({ key }) => settingOf(key)?.isRemembered)
+    .filter(({ key }) => settingOf(key)?.isRemembered && !(isLocal && key === "listen.console"))
     .map(({ key, value }) => ({ key, value: JSON.stringify(value) }))
     .filter(({ value }) => Buffer.byteLength(value) <= REMEMBERED_BYTES_MAX);
   const values = starting?.settings.values ?? {};
   const named = SETTINGS.filter(({ section, name }) => name in (values[section] ?? {}));
   const dropped = [...named.map(({ key }) => key), ...(console ? ["listen.console"] : [])];
   return { birth, protections: protectionsOf(isSealed(node.dir), node.tls), settings, dropped };
-}
-
-/** Throws CANNOT_LISTEN if one of the addresses is taken, or is not this machine's. */
-export function mustBeFree(ports: readonly Endpoint[]): void {
-  for (const at of ports.map(bindAddressOf))
-    try {
-      Bun.listen({ hostname: at.host, port: at.port, socket: { data() {} } }).stop(true);
-    } catch (cause) {
-      throw listenError(at, cause);
-    }
 }
 
 /** Throws unless this machine has the ports and the folders that `after` adds. */
