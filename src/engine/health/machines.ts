@@ -200,7 +200,7 @@ export function checkSeals({ nodes }: Survey): CheckFinding[] {
         gist: `node ${node} keeps its former seal key`,
         fix: isInstalled(path)
           ? "keep that key, and run `sudo cairn node install` there"
-          : "keep that key, replace the file by the output of `cairn secret show`, and restart the node",
+          : "keep that key, replace the file by the output of `cairn secret show FILE`, and restart the node",
       });
     if (keyOnSameDisk !== null)
       found.push({

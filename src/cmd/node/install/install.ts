@@ -24,7 +24,7 @@ export const nodeInstall = command({
     "Run the same line as root on each machine. It copies this binary to /usr/local/bin, makes the user, the directory, /etc/cairn/secret, /etc/cairn/env and the unit, and starts the service. The node finds itself in --peers by the machine's name or addresses. Without systemd, it prints the line that starts the node.",
     "The first machine in --peers makes the secret, and shows it on a terminal. The others ask for it, or take it from stdin, --secret-file or CAIRN_SECRET. To add a machine later, list the members and the new one.",
     "A new cluster gets TLS and a log token, as under `node run`. So does a new node with --single.",
-    "With a seal key, it also seals the secrets in /etc/cairn. Run it again to change that key.",
+    "A seal key also seals the secrets in /etc/cairn.",
     "A new node serves the console on port 7107, unless CAIRN_CONSOLE is 0. A node that was installed without it gets it only with --console.",
     "Run again, it keeps what you leave out, and an empty option removes a setting. If the binary or a setting is new, it restarts the node, after a drain if the cluster has three or more. That also upgrades a service from `cairn node unit`, and finishes an install that was interrupted.",
   ].join("\n"),
@@ -43,7 +43,7 @@ export const nodeInstall = command({
   ],
   hints: {
     NOT_ALLOWED:
-      "run it as root, with the secret that is in /etc/cairn/secret on a machine whose node runs; `cairn secret show` opens a sealed one",
+      "run it as root, with the secret that is in /etc/cairn/secret on a machine whose node runs; `cairn secret show FILE` opens a sealed one",
     NODE_EXISTS:
       "check --peers and the secret; for a new node, move that directory away or give another --dir",
     NOT_READY:
