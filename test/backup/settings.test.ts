@@ -149,3 +149,22 @@ test("a later backup replaces the tokens and [tls], but leaves no port without t
   });
   expect(restored(own, "")).toEqual({ ...Bun.TOML.parse(own), clientCa: "old" });
 });
+
+test("a webhook that a later backup has changed or lacks does not wait for the take-over", () => {
+  const hook = (name: string) =>
+    `[[webhook]]\nname = "${name}"\nendpoint = "https://${name}.test/"\n`;
+  const own = `[requests]\nwebhook = "https://old.test/"\n[s3]\nreads = "local"\n${hook("old")}`;
+  const manifest = withLaterProtection(
+    { config: own } as Manifest,
+    { config: hook("new") } as Manifest,
+  );
+  const { outward, settings } = settingsToRestore(manifest, {
+    nodeCount: 3,
+    hosts: [],
+    isTrial: false,
+  });
+  expect([outward, settings["s3"]]).toEqual([
+    { "webhook.new.endpoint": "https://new.test/" },
+    { reads: "local" },
+  ]);
+});

@@ -184,6 +184,12 @@ test("nothing that a trial hands out, copies or saves reaches the real cluster",
   expect(failureOf(await list(live, trial))).toContain("InvalidAccessKeyId");
   expect((await list(trial, live)).status).toBe(0);
   expect((await trial.run("status")).stdout).toContain("this is a trial restore");
+  const site = await must(trial, "s3", "bucket", "website", "docs", "--host", "www.example.test");
+  expect(site).toContain("docs.localhost");
+  expect(await must(trial, "s3", "access", "docs")).not.toContain("www.example.test");
+  // Both clusters run under one user's `cairn up`, so a line without --cluster could mean either.
+  cpSync(path("state"), join(trial.bench.folder, "state"), { recursive: true });
+  expect((await trial.bench.run("kv", "put", "stray", "1")).stderr).toContain("this could mean");
 
   const remote = `${live.ready.nodes[0]?.s3}/docs`;
   for (const places of [

@@ -94,9 +94,9 @@ describe("the value that was stated last counts", () => {
 describe("founders whose files disagree", () => {
   const value = fc.constantFrom("", "default", "x", "y");
 
-  test("keep their values, in whatever order they report", () => {
+  test("keep their values, in whatever order they report", async () => {
     const order = fc.shuffledSubarray(NAMES, { minLength: NAMES.length });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.tuple(value, value, value), order, (values, names) => {
         const members = new Members();
         for (const name of [...names, ...names]) {
@@ -124,13 +124,13 @@ describe("founders whose files disagree", () => {
   });
 });
 
-test("in any history all members have one value, which only a statement or a withdrawal changes", () => {
+test("in any history all members have one value, which only a statement or a withdrawal changes", async () => {
   const step = fc.record({
     kind: fc.constantFrom("edit", "restart", "replace", "set", "reset"),
     name: fc.constantFrom(...NAMES),
     value: fc.constantFrom("", "x", "y", "z"),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
       const members = new Members("", "", "");
       for (const { kind, name, value } of steps) {

@@ -15,7 +15,7 @@ import {
   savedAuthorityPath,
   saveLogin,
 } from "../../engine/client/login/logins.ts";
-import { newestCluster } from "../../engine/config/running-clusters.ts";
+import { runningClusters } from "../../engine/config/running-clusters.ts";
 import { parseEndpoint } from "../../engine/os/endpoint.ts";
 import { KEY_FILE_LIMIT, readStream, readText } from "../../engine/os/read-whole.ts";
 import { Refusal } from "../cli/refusal.ts";
@@ -72,7 +72,7 @@ async function choose(ctx: Pick<Context, "logLine">, name: string): Promise<void
   const named = process.env["CAIRN_CLUSTER"];
   if (named && named !== name)
     ctx.logLine("CAIRN_CLUSTER is set, and goes before the login: run `unset CAIRN_CLUSTER`");
-  else if (!named && (await newestCluster()) !== null)
+  else if (!named && (await runningClusters()).length > 0)
     ctx.logLine(`while a \`cairn up\` runs, commands need --cluster ${name} to use this login`);
 }
 

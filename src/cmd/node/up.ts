@@ -440,8 +440,12 @@ async function checkSettings(cluster: Cluster, request: Settings): Promise<void>
         `--log-kind ${kind}: node ${id} has the other kind; change [log] rekor in ${dir}/config.toml`,
       );
     const merge = { ...node.merge, processes: node.mergeProcesses };
+    // The line that made the cluster stays valid after `config set` has changed a value.
     for (const knob of ["backupquorum", "storagequorum", "processes"] as const)
-      if (request[knob] !== undefined && request[knob] !== merge[knob])
+      if (
+        request[knob] !== undefined &&
+        ![merge[knob], node.own.given.get(`merge.${knob}`)?.value].includes(request[knob])
+      )
         throw new EngineError(
           "BAD_OPTION",
           `--${knob} ${request[knob]}: node ${id} has ${merge[knob]}; change [merge] ${knob} in ${dir}/config.toml`,

@@ -4,11 +4,11 @@
  */
 
 import { fieldsOf, type JsonFields } from "../calls/http-answer.ts";
-import { withValues } from "../config/checked-edit.ts";
+import { checkedEdit, withValues } from "../config/checked-edit.ts";
 import { SERVICE_PORTS } from "../config/config.ts";
 import { ALL_TOKEN_NAMES, OLD_TOKEN_NAMES } from "../config/security-config.ts";
 import type { SettingEntry } from "../config/settings/entry.ts";
-import { settingOf } from "../config/settings/table.ts";
+import { SETTINGS, settingOf } from "../config/settings/table.ts";
 import { POLICY_FILE } from "../config/witness-config.ts";
 import type { ExtraSettings } from "../config/write-config.ts";
 import { CLIENT_PORTS } from "../os/descriptors.ts";
@@ -108,7 +108,11 @@ export function differingSettings(saved: string, others: readonly string[]): str
   return [...new Set(names)].sort();
 }
 
-/** Gives a backup the tokens, the proxies and the TLS settings of a later one, since its own may have been replaced. */
+/** Whether a later backup decides a cluster's setting: one that lets somebody in, or that sends something out. */
+const followsLater = ({ owner, isProtection, isDestination }: SettingEntry): boolean =>
+  owner === "cluster" && (isProtection || isDestination);
+
+/** Gives a backup the tokens, protections and destinations of a later one, since its own may have been replaced. */
 export function withLaterProtection(own: Manifest, later: Manifest): Manifest {
   const [before, after] = [own, later].map(({ config }) => fieldsOf(Bun.TOML.parse(config)));
   const [listen, tls] = [fieldsOf(after?.["listen"]), fieldsOf(after?.["tls"])];
@@ -118,13 +122,27 @@ export function withLaterProtection(own: Manifest, later: Manifest): Manifest {
   );
   const hasTls = tls["auto"] === true || "cert" in tls;
   const tlsKeys = hasTls ? Object.keys({ ...fieldsOf(before?.["tls"]), ...tls }) : [];
-  const config = withValues(own.config, {
-    listen: Object.fromEntries([...tokens, "proxies"].map((name) => [name, listen[name]])),
+  const values: Record<string, Record<string, unknown>> = {
+    listen: Object.fromEntries(tokens.map((name) => [name, listen[name]])),
     tls: Object.fromEntries(tlsKeys.map((name) => [name, tls[name]])),
+  };
+  for (const { section, name } of SETTINGS.filter(followsLater))
+    if (section !== "webhook")
+      values[section] = { ...values[section], [name]: fieldsOf(after?.[section])[name] };
+  const edited = withValues(own.config, values);
+  const config = checkedEdit(edited, edited, (root) => {
+    if (after?.["webhook"] === undefined) delete root["webhook"];
+    else root["webhook"] = after["webhook"];
   });
   const { clientCa } = hasTls ? later : own;
-  const isSame = Bun.deepEquals(Bun.TOML.parse(config), before) && clientCa === own.clientCa;
-  return isSame ? own : { ...own, config, clientCa };
+  const { witnessPolicy = own.witnessPolicy } = later;
+  const isSame =
+    Bun.deepEquals(Bun.TOML.parse(config), before) &&
+    clientCa === own.clientCa &&
+    witnessPolicy === own.witnessPolicy;
+  return isSame
+    ? own
+    : { ...own, config, clientCa, ...(witnessPolicy !== undefined && { witnessPolicy }) };
 }
 
 /** Changes the saved `[tls]` for the restored nodes, and returns the notes on that. */

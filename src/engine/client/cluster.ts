@@ -111,11 +111,12 @@ async function namedCluster(given: string, trust: Trust): Promise<FoundCluster> 
 }
 
 async function impliedCluster(): Promise<FoundCluster> {
-  const { newestCluster } = await import("../config/running-clusters.ts");
-  const running = await newestCluster();
+  const { rivalOfNewest, runningClusters } = await import("../config/running-clusters.ts");
+  const all = await runningClusters();
+  const [running] = all;
   const login = await currentLoginName();
-  if (running !== null) {
-    const other = login ?? (await localNodeDir().catch(() => null));
+  if (running !== undefined) {
+    const other = login ?? (await localNodeDir().catch(() => rivalOfNewest(all)));
     if (other !== null) noteRivalClusters({ running: running.dir, other });
     if (running.isStarting === true)
       throw new EngineError("NOT_READY", `the \`cairn up\` in ${running.dir} is still starting`, {

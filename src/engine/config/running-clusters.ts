@@ -11,6 +11,8 @@ import { processStartId } from "../os/process-mark.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { stateFolder } from "../os/state-folder.ts";
+import { readCluster } from "./cluster-file.ts";
+import { loadForCommand } from "./seal/for-command.ts";
 
 const entryShape = {
   format: exactly(1),
@@ -53,18 +55,35 @@ export async function registerCluster(
   return () => rm(path, { force: true });
 }
 
-/** The cluster of the newest running `up`, or null. */
-export async function newestCluster(): Promise<RunningCluster | null> {
+/** The clusters of the running `up` commands, newest first. */
+export async function runningClusters(): Promise<RunningCluster[]> {
   const names = await readdir(runningFolder()).catch(() => []);
-  let newest: RunningCluster | null = null;
+  const all: RunningCluster[] = [];
   for (const name of names) {
     if (!/^[0-9]+\.json$/.test(name)) continue;
     const path = join(runningFolder(), name);
     const found = await readEntry(path);
     if (found === null) await rm(path, { force: true });
-    else if (newest === null || found.timeMs > newest.timeMs) newest = found;
+    else all.push(found);
   }
-  return newest;
+  return all.sort((a, b) => b.timeMs - a.timeMs);
+}
+
+/** The directory of a cluster that the newest one must not be taken for, since one of the two is a trial. */
+export async function rivalOfNewest([newest, ...older]: readonly RunningCluster[]): Promise<
+  string | null
+> {
+  if (newest === undefined) return null;
+  for (const { dir } of older.filter(({ timeMs }) => timeMs > 0))
+    if ((await isTrial(newest.dir)) || (await isTrial(dir))) return dir;
+  return null;
+}
+
+async function isTrial(dir: string): Promise<boolean> {
+  const cluster = await readCluster(dir).catch(() => null);
+  const nodeDir = cluster?.nodes[0]?.dir;
+  const node = nodeDir ? await loadForCommand(nodeDir).catch(() => null) : null;
+  return node?.isTrial === true;
 }
 
 async function readEntry(path: string): Promise<RunningCluster | null> {

@@ -16,7 +16,7 @@ export function checkSettings({ nodes }: Survey): CheckFinding[] {
           node,
           gist,
           problem,
-          fix: "correct its files and restart it, or change the other setting with `cairn config set`",
+          fix: "correct its files and restart it, or change the other setting with `cairn config set KEY=VALUE`",
         },
       ];
     }

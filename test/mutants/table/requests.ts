@@ -46,7 +46,7 @@ export const requestMutants: readonly Mutant[] = [
   ]),
   bug("proxies-not-restored", "lines", "a restore keeps", [
     "backup/settings",
-    'owner === "cluster"',
+    'if («owner === "cluster"»)',
     '$& && name !== "proxies"',
   ]),
   bug("crash-leaves-no-gap", "record", "a restart keeps", [

@@ -58,7 +58,7 @@ export function bucketOfHost(rows: S3Rows, host: string, names: SiteNames): stri
   return bucketInHost(host, names) ?? claimantOf(rows, host);
 }
 
-/** The hosts that lead to a site on this node. */
+/** The hosts that lead to a site on this node. A trial's claimed ones lead to its source. */
 export const hostsOfSite = (
   rows: S3Rows,
   bucket: string,
@@ -67,7 +67,7 @@ export const hostsOfSite = (
 ): string[] =>
   [
     ...new Set([
-      ...claimedHosts(bucket, website),
+      ...(rows.isTrial() ? [] : claimedHosts(bucket, website)),
       `${bucket}.${names.certifiedDomain ?? names.domain}`,
     ]),
   ].filter((host) => bucketOfHost(rows, host, names) === bucket);
