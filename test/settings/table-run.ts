@@ -87,7 +87,8 @@ function keptIn(node: NodeSettings, samples: Values): string[] {
     const [, token] = /^listen\.(\w+Token)File$/.exec(key) ?? [];
     if (token !== undefined)
       return node[token as "readToken"] === readFileSync(String(samples[key]), "utf8");
-    const { value } = node.settings.find((each) => each.key === key) ?? {};
+    const { value } =
+      node.settings.find((each) => each.key === key && !each.origin.startsWith("default")) ?? {};
     // A restore brings the clients' authority along, under a name of its own.
     const isSameFile =
       key === "tls.clientCa" &&

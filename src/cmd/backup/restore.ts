@@ -359,7 +359,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   logLine(
     (placed ?? hosts) === undefined
       ? `start it with: cairn up --data ${shellQuote(dir)}`
-      : placed === undefined
+      : placed === undefined || trialReason !== null
         ? "move each directory to its machine and run `cairn node run --dir DIR` there"
         : "move each directory to its machine, in the place of the old one, and start its node as before, or run `cairn node install` there",
   );

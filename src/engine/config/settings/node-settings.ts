@@ -138,6 +138,7 @@ export const NODE_SETTINGS = {
     schema: flagSchema,
     default: false,
     isInherited: true,
+    isRemembered: true,
     help: "The website port speaks plain HTTP, although the node has TLS",
   },
   "listen.publicCerts": {

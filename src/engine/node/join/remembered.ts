@@ -27,6 +27,7 @@ export function ownTraitsOf(
   // `cairn up` gives each of its nodes a console port by itself.
   const isLocal = listed === undefined && isLoopback(node.self.peer.host);
   const settings = node.settings
+    .filter(({ key }) => node.own.given.has(key))
     .filter(({ key }) => settingOf(key)?.isRemembered && !(isLocal && key === "listen.console"))
     .map(({ key, value }) => ({ key, value: JSON.stringify(value) }))
     .filter(({ value }) => Buffer.byteLength(value) <= REMEMBERED_BYTES_MAX);
@@ -63,7 +64,7 @@ export function withRemembered(
     const entry = settingOf(key);
     if (entry?.isRemembered !== true || entry.name in (values[entry.section] ?? {})) continue;
     const before = parseNodeSettings(dir, text);
-    if (before.settings.some((each) => each.key === key)) continue;
+    if (before.own.given.has(key)) continue;
     try {
       const next = withValues(text, { [entry.section]: { [entry.name]: JSON.parse(value) } });
       mustBeUsable(before, parseNodeSettings(dir, next));
