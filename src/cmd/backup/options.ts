@@ -151,6 +151,8 @@ export async function openBackupTarget(
   target: PublishTarget,
   trust?: Trust,
 ): Promise<StorageTarget> {
+  const { openJobVariables } = await import("./job-files.ts");
+  openJobVariables(); // each line of a nightly job comes here before it uses a credential
   const { openTarget } = await import("../../engine/client/target/open-target.ts");
   const { BACKUP_FILES } = await import("../../engine/backup/repository/repository.ts");
   return openTarget(target, BACKUP_FILES, { timeoutMs, logLine, signal, trust, retrying: {} });
@@ -196,9 +198,11 @@ export async function passphraseFrom(
   variable = PASSPHRASE_VARIABLE,
 ): Promise<GetPassphrase> {
   if (file === undefined) return async (isNew) => process.env[variable] || prompt(isNew, variable);
-  const text = await readText(file, PASSPHRASE_LIMIT).catch((cause: unknown) =>
+  const stored = await readText(file, PASSPHRASE_LIMIT).catch((cause: unknown) =>
     Promise.reject(localError(file, cause)),
   );
+  const { openText } = await import("../../engine/config/seal/texts.ts");
+  const text = openText(file, stored);
   if (text.trim() === "") throw new EngineError("BAD_OPTION", `${file} holds no passphrase`);
   return async () => text.trim();
 }

@@ -11,6 +11,8 @@ import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { resolveAccess } from "../../engine/client/store-access.ts";
 import type { PublishTarget } from "../../engine/config/publish-config.ts";
+import { installedSealKey } from "../../engine/config/seal/keys.ts";
+import { hasSealedWord } from "../../engine/config/seal/words.ts";
 import {
   SETTINGS_DIR,
   UNIT_PATH,
@@ -22,9 +24,10 @@ import { selfCommand } from "../../engine/os/self.ts";
 import { stateFolder } from "../../engine/os/state-folder.ts";
 import { commandLineOf } from "../cli/refusal.ts";
 import { type Context, command, type OptionSpec } from "../cli/spec.ts";
-import { hasSystemd, runTool } from "../node/install/service.ts";
+import { hasSystemd, opensSealedFiles, readSmallFile, runTool } from "../node/install/service.ts";
 import { quoteUnitWord } from "../node/unit.ts";
 import { withVariables } from "../node/variables-file.ts";
+import { JOB_PREFIX, resealJobFile } from "./job-files.ts";
 import {
   fromOption,
   initOption,
@@ -72,7 +75,7 @@ type Job = Readonly<Record<"name" | "place" | "service" | "timer" | "env" | "pas
 function jobOf(target: PublishTarget): Job {
   const place = target.kind === "dir" ? target.path : `s3://${target.bucket}/${target.prefix}`;
   const steps = place.split(/:?\/+/).filter((step) => step !== "");
-  const name = ["cairn-backup", ...steps.map((step) => step.replace(/[^\w.]/g, "_"))].join("-");
+  const name = [JOB_PREFIX, ...steps.map((step) => step.replace(/[^\w.]/g, "_"))].join("-");
   const [unit, setting] = [join(dirname(UNIT_PATH), name), join(SETTINGS_DIR, name)];
   return {
     name,
@@ -226,7 +229,7 @@ const spec = command({
   finishesUnread: true,
   summary: "Back up and prune every night, with a systemd timer",
   details:
-    "Run it as root, where `cairn backup create` works. With --init, it begins the repository by a first backup at once. The passphrase and the credentials are saved in /etc/cairn, for root alone. Run it again, with the whole line, to change the time or the rules.",
+    "Run it as root, where `cairn backup create` works. With --init, it begins the repository by a first backup at once. The passphrase and the credentials are saved in /etc/cairn, for root alone, and are sealed if the machine's node is. Run it again, with the whole line, to change the time or the rules.",
   args: [repositoryArg],
   options,
   errors: TARGET_ERRORS,
@@ -254,13 +257,18 @@ const spec = command({
     if (ctx.options["dry-run"]) return ctx.answer({ name, at, units }, shown.join("\n"));
     mustControlSystemd(ctx);
     const cluster = await resolveCluster(ctx.cluster);
-    await requestCluster(cluster, "GET /finalize", ctx.timeoutMs); // only the admin token may ask
+    // Only the admin token may ask this.
+    const formats = await requestCluster(cluster, "GET /finalize", ctx.timeoutMs);
+    const wasSealed = hasSealedWord(readSmallFile(job.passphrase) ?? "");
+    const key = wasSealed || opensSealedFiles(formats) ? installedSealKey() : null;
     const variables = variablesOf(cluster, target);
     const environment = withVariables("", variables);
     const passphrase = await provenPassphrase(ctx, job, create, variables);
     await mkdir(SETTINGS_DIR, { recursive: true });
-    await replaceFile(job.passphrase, `${passphrase}\n`, 0o600);
-    await replaceFile(job.env, environment, 0o600);
+    const { erasingFormer } = await import("../../engine/node/directory/seal.ts");
+    const secrets = { [job.passphrase]: `${passphrase}\n`, [job.env]: environment };
+    for (const [path, text] of Object.entries(secrets))
+      await erasingFormer(path, () => replaceFile(path, resealJobFile(key, path, text), 0o600));
     for (const [path, text] of Object.entries(units)) await replaceFile(path, text, 0o644);
     runTool("systemctl", "daemon-reload");
     runTool("systemctl", "enable", "--now", `${name}.timer`);
@@ -268,8 +276,10 @@ const spec = command({
       { name, at, units },
       `${name}.timer backs up to ${place} every day at ${at}, and then prunes`,
     );
+    const kept =
+      key === null ? job.passphrase : `what \`cairn secret show ${job.passphrase}\` prints`;
     ctx.logLine(
-      `keep a copy of ${job.passphrase} on another machine, since nothing can be restored without it\n\`systemctl status ${name}\` shows the last night, and \`systemctl start ${name}\` runs one now`,
+      `keep a copy of ${kept} on another machine, since nothing can be restored without it\n\`systemctl status ${name}\` shows the last night, and \`systemctl start ${name}\` runs one now`,
     );
   },
 });

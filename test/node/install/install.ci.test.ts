@@ -174,6 +174,12 @@ const STEPS: readonly Step[] = [
   [`cmp ${SECRET} zeta/etc/cairn/secret`, 0, /^$/],
 ];
 
+const JOB = "cairn-backup-var-backups";
+const SCHEDULE = "./cairn backup schedule /var/backups --keep-last 1 --cluster 127.0.0.7:7102";
+const IN_THE_CLEAR = "grep -rlf token -e an-s3-secret -e open-sesame zeta/{etc,var}";
+/** The lines of the backup's unit, with no other variable than those of its file. */
+const NIGHT = `on zeta "env -i bash -ec 'set -a; . /etc/cairn/${JOB}.env; $(sed -n 's/^ExecStart=://p' zeta/etc/systemd/system/${JOB}.service)'"`;
+
 const SEALING_STEPS: readonly Step[] = [
   // The secrets in /etc/cairn are sealed, and follow a change of the key.
   "echo a-secret-of-this-cluster-0123456789 > token",
@@ -184,7 +190,15 @@ const SEALING_STEPS: readonly Step[] = [
   'start_zeta() { on zeta "exec $(install_on zeta --json | jq -r .run)" >> zeta.log 2>&1 & eventually on zeta ./cairn status; }',
   "stop_zeta() { kill $(< zeta/var/lib/cairn/lock.node); wait $! || true; }",
   "start_zeta",
-  [`grep -rlf token -e an-s3-secret zeta/{etc,var}`, 1, /^$/],
+  // So are those of a nightly backup. Only that command sees a systemd.
+  "mkdir tools; ln -s /bin/true tools/systemctl",
+  [
+    `CAIRN_TOKEN=$(< token) CAIRN_BACKUP_PASSPHRASE=open-sesame PATH=$PWD/tools:$PATH on zeta 'mkdir -p /run/systemd/system; ${SCHEDULE} --init'`,
+    0,
+    /keep a copy of what `cairn secret show /,
+  ],
+  [IN_THE_CLEAR, 1, /^$/],
+  [`on zeta ./cairn secret show /etc/cairn/${JOB}.passphrase`, 0, /^open-sesame$/],
   [`on zeta ./cairn secret show /etc/cairn/secret | cmp - token`, 0, /^$/],
   ["on zeta ./cairn secret show /etc/cairn/s3-secret-key", 0, /^an-s3-secret$/],
   [`refused delta --single --secret-file zeta/etc/cairn/secret`, 2, /the given secret is sealed/],
@@ -192,13 +206,21 @@ const SEALING_STEPS: readonly Step[] = [
   ["refused eta --peers zeta,eta --secret-file token", 2, /eta lacks a protection .* not sealed/],
   "sed -i '1i the-second-seal-key-0123456789abcdef' seal-key; stop_zeta; start_zeta",
   "sed -i 2d seal-key; stop_zeta; start_zeta",
-  [`grep -rlf token -e an-s3-secret zeta/{etc,var}`, 1, /^$/],
+  [IN_THE_CLEAR, 1, /^$/],
+  [NIGHT, 0, /^backup 2 is in .*\nremoved 1 and kept 1 /s],
+  [`stat -c %U:%a zeta/etc/cairn/${JOB}.* | xargs`, 0, /^root:600 root:600$/],
+  // A passphrase whose key is lost does not hold up the node.
+  "echo cairn-sealed:1:00000000:AAAA > zeta/etc/cairn/cairn-backup-former.passphrase",
   [`install_on zeta --seal-key-command= --seal-key-file seal-key`, 0, /zeta is set up/],
   "stop_zeta; start_zeta",
   // The service waits for the disk of its key.
   ["grep -c '^After=.*key.mount' zeta/etc/systemd/system/cairn.service", 0, /^1$/],
   ["on zeta ./cairn node unit --dir /var/lib/cairn | grep -c '^After=.*key.mount'", 0, /^1$/],
   [`install_on zeta --seal-key-file= && cmp token zeta/etc/cairn/secret`, 0, /zeta is set up/],
+  [`cat zeta/etc/cairn/${JOB}.* | grep -cf token -e open-sesame`, 0, /^2$/],
+  // The timer is now older than the sealing.
+  "install_on zeta --seal-key-file seal-key",
+  [IN_THE_CLEAR, 1, /^$/],
   // On this overlay, a file has another device number than its folder.
   "mkdir lower top overlay; mount -t tmpfs none lower; mount -t tmpfs none top; mkdir top/{upper,work}",
   "mount -t overlay overlay -o lowerdir=lower,upperdir=top/upper,workdir=top/work,xino=off overlay",

@@ -15,6 +15,7 @@ import { isSingle, SECRET_PATH, UNIT_PATH } from "../../../engine/operations/ins
 import type { InstallStep } from "../../../engine/operations/install/steps.ts";
 import { endpointText, isLoopback, isWildcard } from "../../../engine/os/endpoint.ts";
 import { replaceFile } from "../../../engine/os/replace-file.ts";
+import { isJobFile } from "../../backup/job-files.ts";
 import { commandLineOf } from "../../cli/refusal.ts";
 import { mistypedVariables } from "../mistyped-variables.ts";
 import { runOptions } from "../run.ts";
@@ -49,6 +50,7 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
   };
   const write = (path: string, bytes: string | Uint8Array, mode: number): Promise<void> => {
     mkdirSync(dirname(path), { recursive: true });
+    if (isJobFile(path)) return erasingFormer(path, () => replaceFile(path, bytes, mode));
     if (!SECRET_PATHS.includes(path)) return replaceFile(path, bytes, mode);
     const owner = ids();
     const folder = statSync(dirname(path));

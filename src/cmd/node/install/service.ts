@@ -32,6 +32,13 @@ export type InstalledUnit = {
   readonly isEdited: boolean;
 };
 
+/** The first format of the `cluster` service whose releases all open the sealed files in /etc/cairn. */
+const SEALED_FILES_FORMAT = 10;
+
+/** Whether a cluster can no longer go back to 0.10.0, which would not open those files. */
+export const opensSealedFiles = (formats: { isFinalized: boolean; release: number }): boolean =>
+  formats.isFinalized && formats.release >= SEALED_FILES_FORMAT;
+
 export const hasSystemd = (): boolean => existsSync("/run/systemd/system");
 export const readSmallFile = (path: string): string | null => readTextSync(path, CONFIG_LIMIT);
 

@@ -6,6 +6,7 @@ import { dirname, resolve } from "node:path";
 import { parseEnv } from "node:util";
 import { EngineError } from "../../base/errors.ts";
 import { DEFAULT_DIR, ENV_PATH, SETTINGS_DIR } from "../../operations/install/choices.ts";
+import { serviceDir } from "../../os/installation.ts";
 import { readOrEmpty } from "../../os/mounts.ts";
 import { asOwnerOf } from "../../store/os/owner.ts";
 import { isSealed, readSealRecord, SEAL_FILE } from "./record.ts";
@@ -44,16 +45,27 @@ function* sourcesIn(env: NodeJS.ProcessEnv, path: string): Generator<SealKeySour
   if (command) yield { kind: "command", name: command };
 }
 
-function* candidatesFor(path: string): Generator<{ source: SealKeySource; read(): SealKeys }> {
-  for (const source of sourcesIn(process.env, path))
-    yield { source, read: () => readSealKeys(source, process.env) };
-  // Only root can read or write the service's variables. Their command runs as the node's user.
+type Candidate = { readonly source: SealKeySource; read(): SealKeys };
+
+/** The installed service's variables and directory. Only root can read or write those variables. */
+function installedService(): { service: NodeJS.ProcessEnv; dir: string } {
   const service = parseEnv(readOrEmpty(ENV_PATH));
-  const dir = service["CAIRN_DIR"] || DEFAULT_DIR;
+  return { service, dir: service["CAIRN_DIR"] || (serviceDir() ?? DEFAULT_DIR) };
+}
+
+/** Where the installed service gets its key. Its command runs as the node's user. */
+function* serviceCandidatesFor(path: string): Generator<Candidate> {
+  const { service, dir } = installedService();
   if (![SETTINGS_DIR, dir].some((folder) => path.startsWith(`${folder}/`))) return;
   const env = { ...process.env, ...service };
   for (const source of sourcesIn(service, resolve(dir, SEAL_FILE)))
     yield { source, read: () => asOwnerOf(dir, () => readSealKeys(source, env)) };
+}
+
+function* candidatesFor(path: string): Generator<Candidate> {
+  for (const source of sourcesIn(process.env, path))
+    yield { source, read: () => readSealKeys(source, process.env) };
+  yield* serviceCandidatesFor(path);
 }
 
 export const otherKeyText = (source: SealKeySource, keys: readonly SealKey[]): string =>
@@ -65,8 +77,12 @@ export function findSealKey(id: string, path: string): SealKey {
     const key = sealKeyOfBytes(Uint8Array.fromHex(text));
     if (key.id === id) return key;
   }
+  return keyAmong(candidatesFor(resolve(path)), id, path);
+}
+
+function keyAmong(candidates: Iterable<Candidate>, id: string, path: string): SealKey {
   const problems = new Set<string>();
-  for (const { source, read } of candidatesFor(resolve(path)))
+  for (const { source, read } of candidates)
     try {
       const keys = read();
       const found = keys.find((key) => key.id === id);
@@ -84,4 +100,14 @@ export function findSealKey(id: string, path: string): SealKey {
 export function sealKeyOfDir(dir: string): SealKey | null {
   const record = readSealRecord(dir);
   return record && findSealKey(record.keyId, resolve(dir, SEAL_FILE));
+}
+
+/**
+ * The key of this machine's installed node, or null if none is sealed. It is found as another unit of root's
+ * would find it, without this process's variables. Throws SEAL_KEY.
+ */
+export function installedSealKey(): SealKey | null {
+  const { dir } = installedService();
+  const record = readSealRecord(dir);
+  return record && keyAmong(serviceCandidatesFor(ENV_PATH), record.keyId, dir);
 }
