@@ -6,9 +6,9 @@ import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts
 import { eventually } from "../cluster/eventually.ts";
 import type { ReadyNode } from "../node/up-bench.ts";
 
-/** Returns the two addresses on which it listens. Disposing the result stops it. */
-export async function startNginx(folder: string, node: ReadyNode) {
-  const [admin, s3] = (await findFreePorts(2)).map((port) => `127.0.0.1:${port}`);
+/** Returns the addresses on which it listens. Disposing the result stops it. */
+export async function startNginx(folder: string, node: ReadyNode, websitePort = 7108) {
+  const [admin, s3, console, website] = (await findFreePorts(4)).map((port) => `127.0.0.1:${port}`);
   // The manual of 0.8.0 has the configuration on the second page.
   const [servers] = ["docs/reference/installing.md", "docs/deployment.md"].flatMap((page) =>
     fencedBlocks(readFileSync(join(MANUAL_ROOT, page), "utf8"), "nginx"),
@@ -21,6 +21,10 @@ export async function startNginx(folder: string, node: ReadyNode) {
       ${servers!
         .replace("listen 8102", `listen ${admin}`)
         .replace("listen 8105", `listen ${s3}`)
+        .replace("listen 8107", `listen ${console}`)
+        .replace("listen 8108", `listen ${website}`)
+        .replace("http://127.0.0.1:7107", node.console ?? "$&")
+        .replace("127.0.0.1:7108", `127.0.0.1:${websitePort}`)
         .replace("http://127.0.0.1:7102", node.admin)
         .replace("http://127.0.0.1:7105", node.s3)} }`,
   );
@@ -34,5 +38,5 @@ export async function startNginx(folder: string, node: ReadyNode) {
     Boolean,
   );
 
-  return { admin, s3, [Symbol.asyncDispose]: () => nginx[Symbol.asyncDispose]() };
+  return { admin, s3, console, website, [Symbol.asyncDispose]: () => nginx[Symbol.asyncDispose]() };
 }

@@ -6,6 +6,7 @@ import { expect, test } from "bun:test";
 import { resolve } from "node:path";
 import { MANUAL_ROOT } from "../../scripts/docs/pages.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { startNginx } from "./nginx.ts";
 
@@ -13,9 +14,10 @@ test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
   "streams, large values and S3 pass through nginx (needs nginx and curl)",
   async () => {
     await using bench = await UpBench.open();
-    const { ready } = await bench.up("--nodes", "1", "--no-merge");
+    const [websitePort] = await findFreePorts(1);
+    const { ready } = await bench.up("--nodes", "1", "--no-merge", `--website-port=${websitePort}`);
     const node = ready.nodes[0]!;
-    await using nginx = await startNginx(bench.folder, node);
+    await using nginx = await startNginx(bench.folder, node, websitePort);
     const [proxy, s3] = [`http://${nginx.admin}`, nginx.s3];
 
     // A stream never ends, so a line that nginx holds back does not come at all.
@@ -70,6 +72,24 @@ test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
     await Bun.$`curl -fsS -X PUT -d x ${words} ${`http://${s3}/docs/named`}`;
     const stored = await fetch(client.presign("named"));
     expect(stored.headers.get("x-amz-meta-my_name.x")).toBe("kept");
+
+    // The manual of 0.10.0, which the release check uses, has no block for the other two ports.
+    if (body !== object) return;
+    expect(await (await fetch(`http://${nginx.console}/about`)).json()).toHaveProperty("vkey");
+    await client.write("index.html", "for the office");
+    await bench.run("s3", "bucket", "website", "docs");
+    const Condition = { IpAddress: { "aws:SourceIp": ["127.0.0.1", "127.0.0.2"] } };
+    const office = { Effect: "Allow", Principal: "*", Action: "s3:GetObject", Condition };
+    const policy = `${bench.folder}/policy.json`;
+    await Bun.write(
+      policy,
+      JSON.stringify({ Statement: [{ ...office, Resource: "arn:aws:s3:::docs/*" }] }),
+    );
+    await bench.run("s3", "bucket", "policy", "docs", policy, "--yes");
+    const visit = (from: string): Promise<string> =>
+      Bun.$`curl -sS --noproxy '*' --interface ${from} -H 'Host: docs.localhost' -H 'X-Forwarded-For: 127.0.0.2' ${`http://${nginx.website}/`}`.text();
+    expect(await visit("127.0.0.2")).toBe("for the office");
+    expect(await visit("127.0.0.3")).toContain("403");
   },
   60_000,
 );

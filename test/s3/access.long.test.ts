@@ -328,6 +328,7 @@ test("conditions see the connection and the object's headers, and nothing that a
     ["Allow", "*", "s3:GetObject", "/near", { IpAddress: { "aws:SourceIp": "127.0.0.0/8" } }],
     ["Allow", "*", "s3:GetObject", "/far", { IpAddress: { "aws:SourceIp": "192.0.2.0/24" } }],
     ["Allow", "*", "s3:GetObject", "/plain", { Bool: { "aws:SecureTransport": false } }],
+    ["Deny", "*", "s3:*", "/plain", { NotIpAddress: { "aws:SourceIp": "127.0.0.0/8" } }],
     ["Deny", "*", "s3:*", "/tls", { Bool: { "aws:SecureTransport": "false" } }],
     ["Allow", "*", "s3:*", "/acl", { StringEquals: { "s3:x-amz-acl": "private" } }],
     ["Allow", "*", "s3:PutObject", "/sse"],
@@ -342,6 +343,9 @@ test("conditions see the connection and the object's headers, and nothing that a
   await check("when", [
     ["anyone GET /near", 200],
     ["anyone GET /far x-forwarded-for=192.0.2.1", 403],
+    ["anyone GET /near x-forwarded-for=192.0.2.1", 403],
+    ["anyone GET /near x-forwarded-for=127.0.0.9", 200],
+    ["root GET /plain x-real-ip=198.51.100.7", 403],
     ["anyone GET /plain", 200],
     ["root GET /tls x-forwarded-proto=https", 403],
     ["anyone GET /acl x-amz-acl=private", 403],

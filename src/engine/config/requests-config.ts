@@ -40,5 +40,10 @@ export function readRequestsConfig(values: SettingValues): RequestsConfig {
   return { bytesMax, reads, webhook };
 }
 
-export const proxyRangesOf = (proxies: readonly string[]): AddressRange[] =>
+/** The ranges of each list of proxies. Every request needs them, and the setting can change. */
+const PROXY_RANGES = new WeakMap<readonly string[], AddressRange[]>();
+const parseRanges = (proxies: readonly string[]): AddressRange[] =>
   proxies.flatMap((each) => addressRange(each) ?? []);
+
+export const proxyRangesOf = (proxies: readonly string[]): AddressRange[] =>
+  PROXY_RANGES.getOrInsertComputed(proxies, parseRanges);

@@ -1,6 +1,6 @@
 /**
  * Finds the client behind the proxies that the operator has named (docs/reference/installing.md#proxies).
- * A header from any other sender is not believed.
+ * A header from any other sender gives no right, but can take one away.
  */
 import { createHmac } from "node:crypto";
 import { type AddressRange, addressRange, usualAddress } from "../base/address-range.ts";
@@ -46,22 +46,49 @@ function addressIn(entry: string): string {
   return address.includes("/") || addressRange(address) === null ? UNKNOWN_CLIENT : address;
 }
 
+const isAmong = (proxies: readonly AddressRange[], address: string): boolean =>
+  proxies.some((range) => range.includes(address));
+
+/** Each proxy appends its own peer, so everything left of the last stranger is that stranger's word. */
+function lastStranger(proxies: readonly AddressRange[], entries: readonly string[]): string | null {
+  let address: string | null = null;
+  for (const [hop, entry] of entries.toReversed().entries()) {
+    address = hop < HOPS_MAX ? addressIn(entry.trim()) : UNKNOWN_CLIENT;
+    if (!isAmong(proxies, address)) break;
+  }
+  return address;
+}
+
+/**
+ * Lists the clients for whom a request says that it was passed on, unless a named proxy has said so. A policy
+ * judges them too, since the sender may be a proxy that nobody has named. Each header counts by itself,
+ * because a client can send those that its proxy does not set.
+ */
+export function claimedClients(
+  proxies: readonly AddressRange[],
+  sender: string,
+  header: (name: string) => string | undefined,
+): string[] {
+  const listed = header("x-forwarded-for")?.split(",");
+  if (listed !== undefined && isAmong(proxies, sender)) return [];
+  const standard = header("forwarded")?.matchAll(/\bfor="?([^;,"]*)/gi);
+  return [
+    listed,
+    header("x-real-ip")?.split(","),
+    standard?.map(([, entry = ""]) => entry).toArray(),
+  ]
+    .flatMap((entries) => (entries && lastStranger(proxies, entries)) ?? [])
+    .filter((address) => !isAmong(proxies, address));
+}
+
 /** Returns the client for whom a proxy asks, or null if `sender` is not one of `proxies`. */
 export function forwardedClient(
   proxies: readonly AddressRange[],
   sender: string,
   header: (name: string) => string | undefined,
 ): ForwardedClient | null {
-  if (proxies.length === 0) return null;
-  const isProxy = (address: string): boolean => proxies.some((range) => range.includes(address));
-  if (!isProxy(sender)) return null;
-  // Each proxy appends its own peer, so everything left of the first stranger is that stranger's word.
-  const entries = header("x-forwarded-for")?.split(",") ?? [];
-  let address = sender;
-  for (const [hop, entry] of entries.toReversed().entries()) {
-    address = hop < HOPS_MAX ? addressIn(entry.trim()) : UNKNOWN_CLIENT;
-    if (!isProxy(address)) break;
-  }
+  if (!isAmong(proxies, sender)) return null;
+  const address = lastStranger(proxies, header("x-forwarded-for")?.split(",") ?? []) ?? sender;
   const schemes = header("x-forwarded-proto")?.split(",");
   const isSecure = schemes?.every((each) => each.trim().toLowerCase() === "https") ?? null;
   return { address, isSecure };

@@ -9,11 +9,11 @@ const bug = (name: string, file: string, title: string, ...edits: Edit[]): Mutan
 
 export const requestMutants: readonly Mutant[] = [
   bug("any-sender-is-proxy", "proxies", "whatever a client", [
-    "if («!isProxy(sender)») return",
+    "if («!isAmong(proxies, sender)») return",
     "false",
   ]),
   bug("header-read-past-client", "proxies", "whatever a client", [
-    "if («!isProxy(address)») break",
+    "if («!isAmong(proxies, address)») break",
     "false",
   ]),
   bug("relay-needs-no-proof", "proxies", "a relay's word", [

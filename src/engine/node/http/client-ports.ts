@@ -5,7 +5,6 @@
 
 import { existsSync } from "node:fs";
 import type { nodeStatus } from "../../admin/answers.ts";
-import type { AddressRange } from "../../base/address-range.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { SentJson } from "../../base/shape.ts";
@@ -47,9 +46,6 @@ function certifiedHosts({ members, self }: NodeSettings): string[] {
 
 /** How often a node looks whether its own certificate is due, unless its lifetime is very short. */
 const RENEWAL_CHECK_MS = 30_000;
-
-/** The ranges of each list of proxies. Every request needs them, and the setting can change. */
-const PROXY_RANGES = new WeakMap<readonly string[], AddressRange[]>();
 
 export class ClientPorts {
   /** Issues the node's certificate, if it has `tls.auto`. */
@@ -136,11 +132,7 @@ export class ClientPorts {
       slots: this.descriptors.of(port),
       forwarded: (sender, header) =>
         relayedClient(header(RELAYED_HEADER), this.node.adminToken, this.node.oldAdminToken) ??
-        forwardedClient(
-          PROXY_RANGES.getOrInsertComputed(this.node.proxies, proxyRangesOf),
-          sender,
-          header,
-        ),
+        forwardedClient(proxyRangesOf(this.node.proxies), sender, header),
       certificate: () => {
         const own = (isMutual ? this.certificate?.mutual : null) ?? this.certificate;
         return isForPublic ? this.publicCertificates.beside(own) : own;

@@ -13,6 +13,7 @@ import type { ListedWait } from "../../base/waits.ts";
 import { fingerprintAnswer } from "../../calls/fingerprint.ts";
 import { REAL_CLOCK } from "../../calls/task-deps.ts";
 import type { NodeConfig } from "../../config/config.ts";
+import { proxyRangesOf } from "../../config/requests-config.ts";
 import { advertisedUrl } from "../../config/security-config.ts";
 import { variableWebhooksOf } from "../../config/webhook-config.ts";
 import type { Host } from "../../host/host.ts";
@@ -29,6 +30,7 @@ import type { Endpoint } from "../../os/endpoint.ts";
 import { bindAddressOf } from "../../os/own-name.ts";
 import { random } from "../../os/random.ts";
 import { collectRead, type LargeReads } from "../../paxos/services/large-read.ts";
+import { claimedClients } from "../../requests/proxies.ts";
 import type { RequestAccess } from "../../requests/service.ts";
 import type { StalePresetReport } from "../../s3/admin/leftovers.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
@@ -433,10 +435,13 @@ export class S3Host {
   /** A request with the address and the scheme of its own client, if a proxy has passed it on. */
   private asClientSent(request: S3Request): S3Request {
     const { address, headers } = request;
-    const client = this.hooks.entrance.forwarded?.(address, (name) => headers.get(name));
-    if (client == null) return request;
+    const header = (name: string): string | undefined => headers.get(name);
+    const client = this.hooks.entrance.forwarded?.(address, header);
+    const claimedAddresses = claimedClients(proxyRangesOf(this.node.proxies), address, header);
+    const sent = claimedAddresses.length === 0 ? request : { ...request, claimedAddresses };
+    if (client == null) return sent;
     const scheme = client.isSecure === null ? {} : { isSecure: client.isSecure, tlsVersion: null };
-    return { ...request, address: client.address, ...scheme };
+    return { ...sent, address: client.address, ...scheme };
   }
 
   private answer(request: S3Request): Promise<S3Response | null> {

@@ -24,6 +24,8 @@ export type S3Request = {
   readonly headers: Map<string, string>;
   /** The client's IP address. */
   readonly address: string;
+  /** Further addresses that the request names as its client's. A policy judges each, and the strictest result counts. */
+  readonly claimedAddresses?: readonly string[];
   /** Whether the connection uses TLS. */
   readonly isSecure: boolean;
   /** The TLS version, such as 1.3, or null without TLS. */

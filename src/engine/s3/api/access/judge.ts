@@ -111,16 +111,27 @@ export class PolicyJudge {
     };
   }
 
-  /** A condition on groups is tested with and without the disabled ones, and the stricter result counts. */
+  /**
+   * A condition on groups is tested with and without the disabled ones, and one on the address with each of a
+   * forwarded request's. The strictest result counts.
+   */
   private holdsInStatement(
     condition: Condition,
     context: PolicyContext,
     isAllow: boolean,
   ): boolean {
     const holds = this.holds(condition, context);
-    const allGroups = this.call.caller.key?.identity?.user.allGroups;
-    if (allGroups === undefined || !isAboutGroups(condition)) return holds;
-    return isAllow ? holds && condition.holds(allGroups) : holds || condition.holds(allGroups);
+    const others = this.otherValuesFor(condition);
+    const holdsFor = (values: readonly string[]): boolean => condition.holds(values);
+    return isAllow ? holds && others.every(holdsFor) : holds || others.some(holdsFor);
+  }
+
+  private otherValuesFor(condition: Condition): (readonly string[])[] {
+    const { caller, request } = this.call;
+    if (condition.key === "aws:sourceip")
+      return request.claimedAddresses?.map((each) => [each]) ?? [];
+    const allGroups = caller.key?.identity?.user.allGroups;
+    return allGroups !== undefined && isAboutGroups(condition) ? [allGroups] : [];
   }
 
   holds(condition: Condition, context: PolicyContext): boolean {
