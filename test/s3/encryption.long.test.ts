@@ -130,7 +130,33 @@ test("neither the data nor a customer's key reaches a disk", async () => {
   ]);
 });
 
-test("a copy goes from any kind of encryption to any other", async () => {
+test("a copy has only the redirect that it names, and `s3 sync` follows a new redirect and a new encryption", async () => {
+  const [Key, CopySource] = ["staged/page", "sealed/staged/page"];
+  const headOf = async (key: string) => {
+    const head = await c.headObject({ Bucket, Key: key });
+    return [head.WebsiteRedirectLocation, head.ServerSideEncryption];
+  };
+  const synced = async () => {
+    const { status, stderr } = await live.run(
+      "s3",
+      "sync",
+      "s3://sealed/staged",
+      "s3://sealed/shown",
+    );
+    expect(status, stderr).toBe(0);
+    return headOf("shown/page");
+  };
+  await a.putObject({ Bucket, Key, Body: "page", WebsiteRedirectLocation: "/1/" });
+  await b.copyObject({ Bucket, Key: "plain-copy", CopySource });
+  expect(await headOf("plain-copy")).toEqual([undefined, undefined]);
+  expect(await synced()).toEqual(["/1/", undefined]);
+  await b.copyObject({ Bucket, Key, CopySource, WebsiteRedirectLocation: "/2/" });
+  expect(await synced()).toEqual(["/2/", undefined]);
+  await b.copyObject({ Bucket, Key, CopySource, WebsiteRedirectLocation: "/2/", ...MANAGED });
+  expect(await synced()).toEqual(["/2/", "AES256"]);
+});
+
+test("a copy goes from any kind of encryption to any other, and never into the clear", async () => {
   const Body = randomBytes(70_000);
   for (const from of Object.values(MODES)) {
     await a.putObject({ Bucket, Key: "from", Body, ...from.write });
@@ -145,7 +171,8 @@ test("a copy goes from any kind of encryption to any other", async () => {
       expect(copied).toMatchObject(to.said);
       expect(await md5At("to", to.read)).toBe(md5(Body));
       const head = await c.headObject({ Bucket, Key: "to", ...to.read });
-      expect(head.ServerSideEncryption).toBe(to === MODES.managed ? "AES256" : undefined);
+      const isManaged = to === MODES.managed || (to === MODES.plain && from !== MODES.plain);
+      expect(head.ServerSideEncryption).toBe(isManaged ? "AES256" : undefined);
     }
   }
 });

@@ -164,6 +164,7 @@ test("rules and objects redirect", async () => {
     "/gone?x": "301 https://docs.sites.test/%C3%A9?from=x",
     "/app/main.js": "200 app/main.js",
     "/app/inbox": "301 /#!/inbox",
+    "/app/invite?code=7": "301 /#!/invite?code=7",
     "/moved": "301 https://other.test/a%20b",
     "/inner/moved": "403",
     "/odd": "200 odd",

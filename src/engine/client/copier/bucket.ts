@@ -2,11 +2,13 @@
  * The objects below a prefix as a side of a copy. A large or piped upload becomes a multipart upload.
  */
 
+import type { IncomingHttpHeaders } from "node:http";
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { BODY_BYTES_MAX, OBJECT_BYTES_MAX } from "../../s3/api/call.ts";
+import { isStoredHeader } from "../../s3/api/objects/attributes.ts";
 import { PART_COUNT_MAX, type PartQuery, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { OtherStore } from "../other-store.ts";
 import { type RetryPolicy, withRetries } from "../retry.ts";
@@ -15,7 +17,7 @@ import { md5Of, putWithMd5 } from "./digests.ts";
 import type { NameFilter } from "./filter.ts";
 import { listVersions } from "./listing.ts";
 import { copyBetweenStores } from "./remote-copy.ts";
-import { copyObject } from "./server-copy.ts";
+import { copyObject, ENCRYPTION, storedHeadersOf } from "./server-copy.ts";
 import type { Content, Entry, Removal, Side, Written } from "./side.ts";
 import { type ByteRange, evenSizes, partSizesOf, rangesOf, SourceObject } from "./source-object.ts";
 
@@ -75,19 +77,34 @@ export class BucketSide implements Side {
     const { bucket, prefix } = this.folder;
     let isMissing = prefix !== "" && this.options.mayBeMissing !== true;
     const listing = { client: this.client, bucket, hasVersions: false, retry: this.options.retry };
-    for await (const { key, size, etag } of listVersions(listing, prefix)) {
+    for await (const { key, size, etag, modifiedMs } of listVersions(listing, prefix)) {
       isMissing = false;
       const name = key.slice(prefix.length);
-      if (filter.accepts(name)) yield { name, size, stamp: etag };
+      if (filter.accepts(name)) yield { name, size, stamp: etag, modifiedMs };
     }
     if (isMissing) throw new EngineError("NOT_FOUND", `no key begins with ${this.placeOf("")}`);
   }
 
-  async find(name: string): Promise<Entry | null> {
+  private headOf(name: string): Promise<IncomingHttpHeaders> {
     const query = versionQuery(this.options.versionId);
     const request = { method: "HEAD", path: this.pathOf(name), query };
+    return withRetries(this.options.retry, () => this.client.headersOf(request));
+  }
+
+  async lacksAttributes(source: Side, name: string): Promise<boolean> {
+    if (!(source instanceof BucketSide)) return false;
+    const [original, copy] = await Promise.all([source.headOf(name), this.headOf(name)]);
+    const given = Object.entries(this.options.headers ?? {}).filter(([each]) =>
+      isStoredHeader(each),
+    );
+    const wanted = { ...storedHeadersOf(original), ...Object.fromEntries(given) };
+    const isExposed = original[ENCRYPTION] !== undefined && copy[ENCRYPTION] === undefined;
+    return isExposed || !Bun.deepEquals(wanted, storedHeadersOf(copy));
+  }
+
+  async find(name: string): Promise<Entry | null> {
     try {
-      const head = await withRetries(this.options.retry, () => this.client.headersOf(request));
+      const head = await this.headOf(name);
       return { name, size: Number(head["content-length"]), stamp: head.etag ?? "" };
     } catch (error) {
       if (error instanceof EngineError && error.code === "NOT_FOUND") return null;

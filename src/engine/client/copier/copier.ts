@@ -27,6 +27,8 @@ const SLOT_BYTES = 2 * 1_024 * 1_024;
 const LOOKAHEAD_COUNT = 50_000;
 /** The limit of S3's DeleteObjects. */
 const REMOVAL_COUNT_MAX = 1_000;
+/** Some stores give an object's time in whole seconds. */
+const TIME_GRAIN_MS = 1_000;
 /** After these errors, the remaining names would fail too. */
 const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS_UNTRUSTED"];
 
@@ -242,7 +244,12 @@ export class Copier {
     if (entry.size !== existing.size) return false;
     if (keeps === "same-size") return true;
     const etag = await source.etagOf(entry, () => target.partSizesOf(existing), existing.stamp);
-    return etag === (await target.etagOf(existing, () => source.partSizesOf(entry), etag));
+    if (etag !== (await target.etagOf(existing, () => source.partSizesOf(entry), etag)))
+      return false;
+    // Headers and encryption change only by a write, so an object that is older than its copy has kept them.
+    const isRewritten =
+      (entry.modifiedMs ?? Number.NaN) + TIME_GRAIN_MS > (existing.modifiedMs ?? Number.NaN);
+    return !(isRewritten && (await target.lacksAttributes?.(source, entry.name)));
   }
 
   /** Copies the data. `size` is null if no listing gave it. */

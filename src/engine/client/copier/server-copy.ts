@@ -5,7 +5,7 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { ACL_HEADER } from "../../s3/api/access/object-acl.ts";
 import { BODY_BYTES_MAX } from "../../s3/api/call.ts";
-import { isStoredHeader, tagIn } from "../../s3/api/objects/attributes.ts";
+import { isStoredHeader, REDIRECT_HEADER, tagIn } from "../../s3/api/objects/attributes.ts";
 import { MARK_METADATA } from "../../s3/metadata/feed/copies.ts";
 import { ALGORITHM_NAMES, checksumHeaderOf, isCrc } from "../../s3/protocol/checksums.ts";
 import { encodePath, uriEncode } from "../../s3/protocol/request.ts";
@@ -131,8 +131,12 @@ export async function copyObject(
   };
   const head = await withRetries(retry, () => client.headersOf(ask));
   const [size, stamp] = [Number(head["content-length"]), head.etag ?? ""];
-  // Without this header, S3 stores the copy of an encrypted object in the clear.
-  const kept = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
+  // Without these headers, a copy has no redirect, and another store keeps it in the clear.
+  const kept = Object.fromEntries(
+    [ENCRYPTION, REDIRECT_HEADER].flatMap((name) =>
+      head[name] === undefined ? [] : [[name, String(head[name])]],
+    ),
+  );
   const plan = { ...copy, head, headers: { ...kept, ...copy.headers } };
   const ownSizes = () => partSizesOf({ client, path: source, versionId, etag: stamp }, size, retry);
   // Encrypting rewrites the data. In one piece it would get another ETag, and so always seem to differ.

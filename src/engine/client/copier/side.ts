@@ -12,6 +12,8 @@ export type Entry = {
   readonly size: number;
   /** A text that changes whenever the content does, such as an ETag. */
   readonly stamp: string;
+  /** When an object was last written, by its store's clock. */
+  readonly modifiedMs?: number;
 };
 
 /** A name that a listing cannot vouch for, nor for any name below it. */
@@ -54,6 +56,8 @@ export type Side = {
     to: string,
     onBytes: (count: number) => void,
   ): Promise<Written & Pick<Entry, "stamp">> | null;
+  /** Whether an object's copy lacks its headers or its encryption. A source that is no bucket has neither. */
+  lacksAttributes?(source: Side, name: string): Promise<boolean>;
   /** Deletes each entry, unless its stamp has changed. */
   remove(entries: readonly Pick<Entry, "name" | "stamp">[]): Promise<Removal[]>;
   /**

@@ -29,7 +29,7 @@ type BucketDefault = { readonly isBucketKeyEnabled: boolean; readonly blocksCust
 
 const invalid = (text: string): S3Error => new S3Error("InvalidArgument", text);
 const md5Of = (key: Uint8Array): string => Bun.MD5.hash(key, "base64");
-const clusterSealer = ({ services }: S3Call): WrappingKey => ({
+export const clusterSealer = ({ services }: S3Call): WrappingKey => ({
   isCustomer: false,
   key: services.keyring.sealingKey("data"),
 });

@@ -7,7 +7,7 @@
 import type { Task } from "../../../host/task.ts";
 import { chunkSpans } from "../../chunks/transfer/reader.ts";
 import type { CopySource } from "../../metadata/commands.ts";
-import { versionIdOf } from "../../metadata/schema.ts";
+import { type NameValues, versionIdOf } from "../../metadata/schema.ts";
 import type { CommitResult } from "../../metadata/service.ts";
 import { isReducedPartCopy } from "../../metadata/uploads.ts";
 import { isWithheld } from "../../policy/settings.ts";
@@ -24,6 +24,7 @@ import { type BodySource, pipeAndHash } from "../body/payload.ts";
 import { isoTime, leaf, xmlResponse } from "../body/xml.ts";
 import { BODY_BYTES_MAX, findBucket, type S3Call } from "../call.ts";
 import {
+  clusterSealer,
   type DataKey,
   dataKeyOf,
   newDataKey,
@@ -33,7 +34,7 @@ import {
   wrappingKeyFor,
 } from "../data/encryption.ts";
 import { type ObjectRange, type ObjectSums, prepareRead, storeData } from "../data/object-data.ts";
-import { attributesIn, isStoredHeader, writeConditions } from "./attributes.ts";
+import { attributesIn, isStoredHeader, REDIRECT_HEADER, writeConditions } from "./attributes.ts";
 import { openUpload, partTargetOf, receivePart, storePart } from "./multipart.ts";
 import {
   checksumXml,
@@ -152,23 +153,32 @@ function mayKeepTags(call: S3Call, { version, mayReadTags }: Original): boolean 
   return mayKeep;
 }
 
+/** As in AWS, a copy has only the redirect that its request names, whatever becomes of the other headers. */
+const copiedHeaders = (source: NameValues, given: NameValues): NameValues => [
+  ...source.filter(({ name }) => isStoredHeader(name) && name !== REDIRECT_HEADER),
+  ...given.filter(({ name }) => name === REDIRECT_HEADER),
+];
+
 function copyObject(call: S3Call): Task<S3Response> {
   const { headers, key } = call;
   const { random } = call.services;
   const asked = attributesIn(call);
-  const sealer = wrappingKeyFor(call);
+  const chosen = wrappingKeyFor(call);
   const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
   const hasNewTags = replaces(call, "x-amz-tagging-directive");
   const requested = headers.get("x-amz-checksum-algorithm");
   const conditions = writeConditions(call);
-  return fromSource(call, sealer, function* (original) {
+  return fromSource(call, chosen, function* (original) {
     const { version, named, dataKey: oldKey } = original;
+    // In AWS every object is encrypted, so scripts do not ask for it again when they rename one.
+    const sealer = chosen ?? (oldKey && clusterSealer(call));
     const keepsTags = !hasNewTags && mayKeepTags(call, original);
     const isTarget =
       named.bucket === call.bucketName && named.key === key && named.versionId === null;
     const isChanged =
       hasNewHeaders ||
       headers.has("x-amz-storage-class") ||
+      headers.has(REDIRECT_HEADER) ||
       (requested ?? sealer ?? oldKey) !== null;
     if (isTarget && !isChanged)
       throw new S3Error("InvalidRequest", "A copy of an object onto itself must change something.");
@@ -180,9 +190,7 @@ function copyObject(call: S3Call): Task<S3Response> {
       ...call.inBucket,
       key,
       ...given,
-      headers: hasNewHeaders
-        ? given.headers
-        : version.headers.filter(({ name }) => isStoredHeader(name)),
+      headers: hasNewHeaders ? given.headers : copiedHeaders(version.headers, given.headers),
       acl: aclOfNewObject(call, headers, key, original.isWithheld),
       tags: hasNewTags ? given.tags : version.tags,
       ...conditions,

@@ -8,7 +8,7 @@ import type { ObjectVersion } from "../../metadata/schema.ts";
 import { type Acl, effectiveAcl, objectAclOf } from "../../policy/settings.ts";
 import { copySourceOf, KEEP_CUSTOMER_KEY, KEEP_HEADER } from "../../protocol/request.ts";
 import type { S3Call } from "../call.ts";
-import { isStoredHeader, storageClassOf, taggingText } from "./attributes.ts";
+import { isStoredHeader, REDIRECT_HEADER, storageClassOf, taggingText } from "./attributes.ts";
 import { checkVersionId } from "./object-read.ts";
 
 /** The headers that describe the old bytes. With them, rclone, s3cmd or mc would misjudge the new ones. */
@@ -41,6 +41,7 @@ export function keepAttributes(call: S3Call, headers: Map<string, string>): void
   const isSame = current === undefined || current.isMarker || aclOf(current) === acl;
   if (acl !== "private" && origin.acl !== null && isSame) keep("x-amz-acl", acl);
   keep("x-amz-storage-class", storageClassOf(origin));
+  for (const { name, value } of origin.headers) if (name === REDIRECT_HEADER) keep(name, value);
   // A copy takes the rest from its source by itself.
   if (source !== undefined) return;
   keep("x-amz-tagging", taggingText(origin.tags));

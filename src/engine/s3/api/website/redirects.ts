@@ -42,7 +42,8 @@ export function redirectBy(
     encodeReplacement(whole ?? start ?? "") + (whole === undefined ? encodePath(rest) : "");
   const scheme = Protocol === undefined ? "" : `${Protocol}:`;
   const origin = (HostName ?? Protocol) === undefined ? "" : `${scheme}//${HostName ?? host}`;
-  const query = /[?#]/.test(path) ? "" : encodeBytes(search);
+  // After a `#`, the query goes to the page's own router, whose route the rest of the path is.
+  const query = path.includes("?") ? "" : encodeBytes(search);
   // A browser would take what follows two slashes for a host.
   const location = `${origin.replace(/\/$/, "")}/${path.replace(/^\//, "%2F")}${query}`;
   return redirectTo(location, Number(Redirect.HttpRedirectCode ?? 301));
