@@ -77,7 +77,7 @@ test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
     if (body !== object) return;
     expect(await (await fetch(`http://${nginx.console}/about`)).json()).toHaveProperty("vkey");
     await client.write("index.html", "for the office");
-    await bench.run("s3", "bucket", "website", "docs");
+    await bench.run("s3", "bucket", "website", "docs", "--index", "index.html");
     const Condition = { IpAddress: { "aws:SourceIp": ["127.0.0.1", "127.0.0.2"] } };
     const office = { Effect: "Allow", Principal: "*", Action: "s3:GetObject", Condition };
     const policy = `${bench.folder}/policy.json`;

@@ -134,8 +134,8 @@ export const identityMutants: readonly Mutant[] = [
     "[]",
   ]),
   rights("disabled-group-evades-condition", "disabling a group", [
-    "«!isAboutGroups(condition)»",
-    "true",
+    "&& «isAboutGroups(condition)» ?",
+    "false",
   ]),
   rights("header-never-expires", EXPIRE, [
     "if («canExpire(call)») yield* refuseExpiredKey",
