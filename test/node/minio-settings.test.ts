@@ -50,7 +50,7 @@ test("only S3 and the console listen beyond loopback, and an option wins over it
     "--s3-port=*:5 --console-port=*:7",
   );
   expect(await line({ MINIO_DOMAIN: "S3.test" }, { quiet: true })).toEndWith(
-    "--s3-domain=s3.test --log-level=warn",
+    "--s3-domain=s3.test --website-port= --log-level=warn",
   );
 });
 
@@ -260,6 +260,8 @@ test("a port that a variable opened closes again without it", async () => {
   expect(await start({ CAIRN_LISTEN: "::" })).toMatchObject({
     listen: { admin: "[::]:7102", nbd: "127.0.0.1:7104" },
   });
+  expect(await start({ CAIRN_WEBSITE_PORT: "9100" })).toHaveProperty("listen.website");
+  expect(await start({})).not.toHaveProperty("listen.website");
   await expect(start({ CAIRN_ETCD_PORT: "high" })).rejects.toThrow('"high", expected');
 });
 

@@ -119,6 +119,9 @@ export async function translateMinio(
   words.push(`--s3-domain=${domain?.toLowerCase() ?? ""}`);
   for (const name of SHARED_OPTIONS)
     if (options[name] !== undefined) words.push(`--${name}=${options[name]}`);
+  // Like the other ports, this one closes when nothing names it any more.
+  if (options["website-port"] === undefined && !env["CAIRN_WEBSITE_PORT"])
+    words.push("--website-port=");
   if (options.quiet) words.push("--log-level=warn");
   const [sealKeyVariable, ...others] = SEAL_VARIABLES.filter((name) => env[name]);
   if (others.length > 0) refuse(`${sealKeyVariable} and ${others[0]} exclude each other`);
