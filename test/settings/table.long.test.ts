@@ -13,6 +13,12 @@ test("each setting of the table has a sample that is not its default", () => {
   );
 });
 
+test("a setting that a member's next disk gets back is not taken from another member", () => {
+  expect(SETTINGS.filter(({ isInherited, isRemembered }) => isInherited && isRemembered)).toEqual(
+    [],
+  );
+});
+
 test(
   "a replaced node, a trial and a successor have what the table promises",
   () => checkTable("issued"),

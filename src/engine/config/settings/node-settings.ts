@@ -137,7 +137,6 @@ export const NODE_SETTINGS = {
     kind: ["machine", "public", "restart", "inward", "ordinary"],
     schema: flagSchema,
     default: false,
-    isInherited: true,
     isRemembered: true,
     help: "The website port speaks plain HTTP, although the node has TLS",
   },
