@@ -136,6 +136,7 @@ test("a node that was away takes the stored settings before it serves, without a
 
 test("a node whose store lags does not go back to older settings", async () => {
   const [a] = await startAll();
+  await a.set({ "listen.proxies": "10.0.0.4" });
   const older = new Map(rows);
   await a.set({ "listen.proxies": "10.0.0.5" });
   [rows, hasMajority] = [older, false];

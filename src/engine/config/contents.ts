@@ -54,9 +54,10 @@ export function nodeDirContents({
       .filter((path) => dirname(path) !== AUTO_TLS_FOLDER);
   const certificates = inside(tls?.cert, tls?.ca, tls?.clientCert, tls?.clientCa);
   return {
-    secrets: [...KEY_FILES, SETTINGS_COPY_FILE, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
+    secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
     plain: [
       SEAL_FILE,
+      SETTINGS_COPY_FILE,
       SINGLE_NODE_MARKER,
       RECEIPT_KEYS_FILE,
       mergeFilePath(merge, "latch"),

@@ -38,7 +38,10 @@ export const laneMutants: readonly Mutant[] = [
   {
     name: "lanes.used-link-moved",
     test: ["wire/moved-link", "is never moved"],
-    edits: [["else this.fail(null); «this.session = null;»", ";"]],
+    edits: [
+      ["else this.fail(null); «this.session = null;»", ";"],
+      ["«this.session = null;» for (const piece of", ";"],
+    ],
   },
   {
     name: "lanes.read-ahead-dropped",
