@@ -66,6 +66,18 @@ test("an uncached write that the disk finds misaligned goes through the cache", 
   expect(plain.files.size("v/f")).toBe(8_200);
 });
 
+test.each([
+  ["ext4", 0xef53, true],
+  ["XFS", 0x5846_5342, false],
+  ["Btrfs", 0x9123_683e, false],
+])("whether new files on %s grow by direct writes", (_name, type, isDirect) => {
+  using disk = filesThatGet("ENOTSUP");
+  spyOn(fs, "statfsSync").mockReturnValue({ ...fs.statfsSync(tmpdir()), type });
+  const buffer = disk.files.borrowBuffer(4_096);
+  buffer?.release();
+  expect(buffer !== null).toBe(isDirect);
+});
+
 test("a file system without fallocate gets zeros, and says once that it frees nothing", async () => {
   using plain = filesThatGet("ENOTSUP");
   const { files } = plain;
