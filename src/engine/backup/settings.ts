@@ -51,12 +51,16 @@ function settingsIn(config: string): Map<string, unknown> {
   const all = [...Object.entries(sections), ...webhooks].flatMap(([section, table]) =>
     Object.entries(fieldsOf(table)).map(([name, value]) => [`${section}.${name}`, value] as const),
   );
-  return new Map(
+  const settings = new Map(
     all.filter(([key]) => {
       const entry = settingOf(key);
       return entry === null || !isMadeAnew(entry);
     }),
   );
+  // `cairn up` gives each of its nodes a console port by itself.
+  const peer = parseEndpoint(String(fieldsOf(sections["listen"])["peer"]));
+  if (peer !== null && isLoopback(peer.host)) settings.delete("listen.console");
+  return settings;
 }
 
 /** What a restore does with a saved setting. One that is `saved` waits for a take-over. */
