@@ -32,6 +32,7 @@ import {
   partRow,
   prefixes,
   rowKeys,
+  uploadRow,
   versionIdOf,
 } from "../../src/engine/s3/metadata/schema.ts";
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";
@@ -289,4 +290,28 @@ test("after any commands, references and counts are exact, and each key's newest
     }),
     { numRuns: 100 },
   );
+});
+
+test("a part that was written in the clear is refused once its upload has got a data key", () => {
+  const master = new Master();
+  addToOverlay(master.layer, 0, FINALIZE_OPS);
+  const { stamp } = master.put("source", { chunk: master.newChunk(64) });
+  const source = { ...inBucket, key: "source", versionId: null, stamp, isShared: false };
+  const named = { ...PLAIN, key: "k" };
+  const upload = master.run({ kind: "begin", ...named }).stamp;
+  const encrypt = (fill: number) => {
+    const encryption = { isCustomer: false, sealedKey: new Uint8Array(60).fill(fill) };
+    return master.run({ kind: "encrypt-upload", ...named, upload, encryption }).error;
+  };
+  const part = (more: object) =>
+    master.run({ kind: "part", ...named, upload, number: 1, chunk: master.newChunk(64), ...more })
+      .error;
+  expect([encrypt(1), part({}), part({ source: { ...source, keepsTags: false } })]).toEqual([
+    "",
+    "SlowDown",
+    "ConditionalRequestConflict",
+  ]);
+  expect([part({ isEncrypted: true }), encrypt(2)]).toEqual(["", ""]);
+  const row = master.rows.get(rowKeys.upload(inBucket.bucketId, "k", upload), uploadRow);
+  expect(row?.encryption?.sealedKey[0]).toBe(1);
 });

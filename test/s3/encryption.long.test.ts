@@ -156,6 +156,38 @@ test("a copy has only the redirect that it names, and `s3 sync` follows a new re
   expect(await synced()).toEqual(["/2/", "AES256"]);
 });
 
+test("a copy in parts stays encrypted, and is refused beside a part in the clear", async () => {
+  const [Body, sent] = [randomBytes(11 * MIB), randomBytes(1_000)];
+  await a.putObject({ Bucket, Key: "large", Body, ...MANAGED });
+  const begin = async (Key: string) => {
+    const { UploadId } = await a.createMultipartUpload({ Bucket, Key });
+    return { Bucket, Key, UploadId };
+  };
+  const CopySource = "sealed/large";
+  const upload = await begin("renamed");
+  const ranges = [`bytes=0-${5 * MIB - 1}`, `bytes=${5 * MIB}-${Body.length - 1}`];
+  const copied = await Promise.all(
+    ranges.map((CopySourceRange, at) =>
+      [b, c][at].uploadPartCopy({ ...upload, PartNumber: at + 1, CopySource, CopySourceRange }),
+    ),
+  );
+  const last = await c.uploadPart({ ...upload, PartNumber: 3, Body: sent });
+  const Parts = [...copied.map(({ CopyPartResult }) => CopyPartResult), last].map((part, at) => ({
+    PartNumber: at + 1,
+    ETag: part?.ETag,
+  }));
+  await a.completeMultipartUpload({ ...upload, MultipartUpload: { Parts } });
+  expect(await b.headObject({ Bucket, Key: "renamed" })).toMatchObject(MANAGED);
+  expect(await md5At("renamed")).toBe(md5(joinBytes([Body, sent])));
+
+  const mixed = await begin("mixed");
+  await a.uploadPart({ ...mixed, PartNumber: 2, Body: randomBytes(1_000) });
+  await expect(b.uploadPartCopy({ ...mixed, PartNumber: 1, CopySource })).rejects.toThrow(
+    "has parts that are not",
+  );
+  expect([isOnDisk(Body), isOnDisk(sent)]).toEqual([false, false]);
+});
+
 test("a copy goes from any kind of encryption to any other, and never into the clear", async () => {
   const Body = randomBytes(70_000);
   for (const from of Object.values(MODES)) {

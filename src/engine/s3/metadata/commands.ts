@@ -6,6 +6,7 @@
 
 import {
   addedField,
+  addedFlag,
   addedList,
   bytes,
   flag,
@@ -45,6 +46,7 @@ import {
   checksum,
   conditions,
   digests,
+  encryption,
   format3Fields,
   grants,
   holders,
@@ -180,7 +182,21 @@ export const commands = messages({
       isReducedAsked,
     },
   ],
-  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied, ...digested, shards }],
+  part: [
+    18,
+    {
+      ...ofUpload,
+      number: u32,
+      etag,
+      checksum,
+      chunk,
+      ...copied,
+      ...digested,
+      shards,
+      /** It is said only where `encryptsUploadsLate`. */
+      isEncrypted: addedFlag(20),
+    },
+  ],
   complete: [
     19,
     { ...ofUpload, parts: partList, etag, checksum, ...conditions, ...digested, ...dated },
@@ -251,6 +267,8 @@ export const commands = messages({
     },
   ],
   hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag, ...relayed }],
+  /** Gives a data key to an upload that has neither one nor any part. */
+  "encrypt-upload": [34, { ...ofUpload, encryption }],
   /** Updates an access key. A null field stays unchanged, and an empty name removes the name. */
   "update-key": [40, { accessKey, grants: nullable(grants), name: nullable(keyName) }],
   /** Reports that a node has durably deleted its chunks in the garbage queue before position `below`. */

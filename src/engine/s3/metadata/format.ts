@@ -20,6 +20,8 @@ export const FLOOR_S3_FORMAT = 9;
 export const GC_QUEUE_FORMAT = 5;
 /** The first metadata format that the `upgrade` command wrote. */
 export const FIRST_RAISED_FORMAT = 3;
+/** The first format of the `cluster` service under which every member knows `encrypt-upload`. */
+const LATE_ENCRYPTION_FORMAT = 10;
 
 export const FORMAT_KEY = replicatedKeys.serviceFormat("table");
 /** The codec of a format number. It must stay one byte, so that every release notices a newer format. */
@@ -39,6 +41,10 @@ export const s3FormatOf = (rows: S3Rows): number => rows.get(FORMAT_KEY, formatR
 
 export const clusterFormatIn = (rows: S3Rows): number =>
   rows.get(replicatedKeys.serviceFormat("cluster"), formatRow) ?? 0;
+
+/** Whether an upload can get its data key after it has begun. Each part then says how it was written. */
+export const encryptsUploadsLate = (rows: S3Rows): boolean =>
+  clusterFormatIn(rows) >= LATE_ENCRYPTION_FORMAT;
 
 const wasRaised = (rows: S3Rows): boolean => s3FormatOf(rows) >= FIRST_RAISED_FORMAT;
 

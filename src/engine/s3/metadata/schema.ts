@@ -150,7 +150,7 @@ export const attributeFields = { isReduced: flag, headers: pairs, tags: pairs };
 /** The name of a canned ACL, such as `public-read`. */
 export const aclName = text(32);
 /** An object's data key, encrypted with the customer's key or with a key derived from the cluster secret. */
-const encryption = struct({ isCustomer: flag, sealedKey: bytes(64) });
+export const encryption = struct({ isCustomer: flag, sealedKey: bytes(64) });
 export type Encryption = ReturnType<typeof encryption.read>;
 /** A version's Object Lock fields. `isHeld` is null until a legal hold is placed or lifted. */
 const lockFields = { retention: addedField(6, retention), isHeld: addedField(7, flag) };

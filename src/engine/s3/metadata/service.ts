@@ -55,7 +55,14 @@ import {
   usageRow,
 } from "./schema.ts";
 import { resealRows, setSecret } from "./sealed.ts";
-import { abortUpload, beginUpload, completeUpload, putPart, sweepUpload } from "./uploads.ts";
+import {
+  abortUpload,
+  beginUpload,
+  completeUpload,
+  encryptUpload,
+  putPart,
+  sweepUpload,
+} from "./uploads.ts";
 import { advanceUsageCount, usageOf } from "./usage.ts";
 import { moveClaims, type Website } from "./website.ts";
 
@@ -393,6 +400,9 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
       return setLegalHold(change, bucket, command);
     case "begin":
       beginUpload(change, bucket, command);
+      return {};
+    case "encrypt-upload":
+      encryptUpload(change, command);
       return {};
     case "part":
       putPart(change, command);

@@ -6,6 +6,7 @@
 import { FREED_CHUNKS_MAX, type KeyResult, type MetadataTxn } from "./change.ts";
 import { chunkAt } from "./chunk-table.ts";
 import type { CommandOf } from "./commands.ts";
+import { encryptsUploadsLate } from "./format.ts";
 import { checkLockable, newLocks } from "./locks.ts";
 import { encodedPartIn, manifestRow, PartList } from "./manifest.ts";
 import { addVersion, checkConditions, requireCopySource } from "./objects.ts";
@@ -63,6 +64,16 @@ export function beginUpload(
   rows.put(keyOf({ ...command, upload: stamp }), uploadRow.encode(upload));
 }
 
+/** Gives an upload a data key, unless it has one. All parts of an object are encrypted, or none. */
+export function encryptUpload(change: MetadataTxn, command: CommandOf<"encrypt-upload">): void {
+  const { rows } = change;
+  const upload = openUpload(change, command);
+  if (upload.encryption !== null) return;
+  if (rows.first(rowKeys.partsOf(command.upload)) !== null)
+    throw new LeaderRefusal("InvalidRequest");
+  rows.put(keyOf(command), uploadRow.encode({ ...upload, encryption: command.encryption }));
+}
+
 /** Whether a part that is copied from `source` is reduced. It is weaker than its source only if the upload asked for that. */
 export const isReducedPartCopy = (
   upload: Pick<Upload, "isReduced" | "isReducedAsked">,
@@ -89,6 +100,9 @@ export function putPart(change: MetadataTxn, command: CommandOf<"part">): void {
   const { rows, timeMs } = change;
   const { chunk, source } = command;
   const begun = openUpload(change, command);
+  // The upload has got its data key while this part was written. The gateway repeats a copy, and the client any other.
+  if (begun.encryption !== null && !command.isEncrypted && encryptsUploadsLate(rows))
+    throw new LeaderRefusal(source === null ? "SlowDown" : "ConditionalRequestConflict");
   const original = source && requireCopySource(rows, source);
   const isReduced = original === null ? begun.isReduced : isReducedPartCopy(begun, original);
   const upload = isReduced === begun.isReduced ? begun : strengthened(change, command, begun);

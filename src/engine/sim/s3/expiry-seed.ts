@@ -260,7 +260,7 @@ class ExpiryRun implements SeedPart {
         };
       }
       return step < 4
-        ? { kind: "part", ...named, ...open, number }
+        ? { kind: "part", ...named, ...open, number, isEncrypted: false }
         : { kind: "complete", ...named, ...open, parts: PartList.of(partsIn(rows, open.upload)) };
     });
   }

@@ -35,7 +35,7 @@ import {
 } from "../data/encryption.ts";
 import { type ObjectRange, type ObjectSums, prepareRead, storeData } from "../data/object-data.ts";
 import { attributesIn, isStoredHeader, REDIRECT_HEADER, writeConditions } from "./attributes.ts";
-import { openUpload, partTargetOf, receivePart, storePart } from "./multipart.ts";
+import { encryptedTarget, openUpload, partTargetOf, receivePart, storePart } from "./multipart.ts";
 import {
   checksumXml,
   checkVersionId,
@@ -253,18 +253,20 @@ function rangeIn({ headers }: S3Call, size: number): ObjectRange {
 
 /** Handles UploadPartCopy. The part shares a chunk if it is exactly that chunk, and neither side is encrypted. */
 function copyPart(call: S3Call): Task<S3Response> {
-  const target = partTargetOf(call);
-  const { algorithm, named } = target;
+  const { algorithm, named, dataKey } = partTargetOf(call);
   const result = ({ etag, checksum }: ObjectSums, done: CommitResult): S3Response =>
     xmlResponse("CopyPartResult", resultXml({ etag, checksum: algorithm && checksum }, done));
-  return fromSource(call, target.dataKey?.sealer ?? null, function* (original) {
+  return fromSource(call, dataKey?.sealer ?? null, function* (original) {
+    // Another part may have changed the upload's encryption or class since the last attempt.
+    const found = partTargetOf(call);
     // The upload's ACL was decided before anything was known of its source.
-    if (original.isWithheld && call.bucket.isPublic && !isWithheld(call.bucket, target))
+    if (original.isWithheld && call.bucket.isPublic && !isWithheld(call.bucket, found))
       throw new S3Error(
         "AccessDenied",
         "The source is private, and this upload would publish it. Give the copy the ACL private, or make the source public first.",
       );
     const range = rangeIn(call, original.version.size);
+    const target = original.dataKey === null ? found : yield* encryptedTarget(call, found);
     const [span, ...others] = chunkSpans(
       original.parts ?? [original.version],
       range.from,
@@ -273,7 +275,6 @@ function copyPart(call: S3Call): Task<S3Response> {
     const isWhole = span?.from === 0 && span.to === span.size && others.length === 0;
     const { parts, version } = original;
     const first = parts?.at(parts.indexOfByte(range.from)) ?? version;
-    // Another part may have made the upload standard since the last attempt.
     const ofClass = { isReduced: isReducedPartCopy(openUpload(call, named.upload), version) };
     const isShared =
       isWhole &&
@@ -305,6 +306,7 @@ function copyPart(call: S3Call): Task<S3Response> {
         shards: [],
         source,
         digests: null,
+        isEncrypted: false,
       }),
     );
   });

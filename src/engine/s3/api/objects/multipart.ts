@@ -3,9 +3,11 @@
  * object's ETag and checksum, so that the leader only has to check that no part changed since.
  */
 
+import { invariant } from "../../../base/invariant.ts";
 import { catching, type Task } from "../../../host/task.ts";
+import { readBarrier } from "../../chunks/deps.ts";
 import type { CommandOf, CopySource } from "../../metadata/commands.ts";
-import { parseUploadId, uploadIdOf } from "../../metadata/format.ts";
+import { encryptsUploadsLate, parseUploadId, uploadIdOf } from "../../metadata/format.ts";
 import { manifestRow } from "../../metadata/manifest.ts";
 import {
   type Checksum,
@@ -35,6 +37,7 @@ import type { S3Call } from "../call.ts";
 import { OBJECT_BYTES_MAX } from "../call.ts";
 import {
   checkCustomerKey,
+  clusterSealer,
   type DataKey,
   dataKeyOf,
   newDataKey,
@@ -148,6 +151,28 @@ export function partTargetOf(call: S3Call): PartTarget {
   };
 }
 
+/**
+ * Gives SSE-S3 to an upload that has no encryption, before an encrypted object is copied into it. Clients
+ * copy a large object in parts, and begin the upload without a word about their source.
+ */
+export function* encryptedTarget(call: S3Call, target: PartTarget): Task<PartTarget> {
+  if (target.dataKey !== null || !call.read(encryptsUploadsLate)) return target;
+  const { random } = call.services;
+  const encryption = wrapDataKey(newDataKey(clusterSealer(call), random), random);
+  invariant(encryption !== null, "a sealer gives a data key");
+  yield* catching(call.commit({ kind: "encrypt-upload", ...target.named, encryption }), (error) => {
+    if (!(error instanceof S3Error) || error.code !== "InvalidRequest") throw error;
+    throw new S3Error(
+      "InvalidRequest",
+      "The source is encrypted, and this upload has parts that are not. Ask for encryption when you create the upload.",
+    );
+  });
+  yield* readBarrier(call.services.table.deps);
+  const encrypted = partTargetOf(call);
+  invariant(encrypted.dataKey !== null, "an upload keeps its data key");
+  return encrypted;
+}
+
 export function storePart(
   call: S3Call,
   { named, algorithm, dataKey, isReduced }: PartTarget,
@@ -175,6 +200,7 @@ export function storePart(
       shards,
       source,
       digests,
+      isEncrypted: dataKey !== null && call.read(encryptsUploadsLate),
     }),
   });
 }
