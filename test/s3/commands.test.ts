@@ -298,7 +298,7 @@ test("a part that was written in the clear is refused once its upload has got a 
   const { stamp } = master.put("source", { chunk: master.newChunk(64) });
   const source = { ...inBucket, key: "source", versionId: null, stamp, isShared: false };
   const named = { ...PLAIN, key: "k" };
-  const upload = master.run({ kind: "begin", ...named }).stamp;
+  let upload = master.run({ kind: "begin", ...named }).stamp;
   const encrypt = (fill: number) => {
     const encryption = { isCustomer: false, sealedKey: new Uint8Array(60).fill(fill) };
     return master.run({ kind: "encrypt-upload", ...named, upload, encryption }).error;
@@ -314,4 +314,6 @@ test("a part that was written in the clear is refused once its upload has got a 
   expect([part({ isEncrypted: true }), encrypt(2)]).toEqual(["", ""]);
   const row = master.rows.get(rowKeys.upload(inBucket.bucketId, "k", upload), uploadRow);
   expect(row?.encryption?.sealedKey[0]).toBe(1);
+  upload = master.run({ kind: "begin", ...named }).stamp;
+  expect([part({}), encrypt(3)]).toEqual(["", "InvalidRequest"]);
 });

@@ -359,4 +359,14 @@ export const s3Mutants: readonly Mutant[] = [
     test: ["s3/storage-class", "a part from a standard object"],
     edits: [["s3/metadata/uploads", "chunk?.isReduced === true", "false"]],
   },
+  {
+    name: "s3.clear-part-in-encrypted-upload",
+    test: ["s3/commands", "written in the clear"],
+    edits: [["!command.isEncrypted && encryptsUploadsLate(rows)", "false"]],
+  },
+  {
+    name: "s3.upload-encrypted-after-parts",
+    test: ["s3/commands", "written in the clear"],
+    edits: [["rows.first(rowKeys.partsOf(command.upload)) !== null", "false"]],
+  },
 ];
