@@ -148,7 +148,9 @@ export class Directory {
   readonly keyring: Keyring;
   /** The time on which the voters agree, or null if it is not known. */
   agreedMs: number | null = null;
-  private readonly nowMs: number;
+  /** While keys are read on demand, the most users and service accounts that may be unread. */
+  unreadCount = 0;
+  readonly nowMs: number;
 
   constructor(revision: number, nowMs: number, keyring: Keyring, random: Random) {
     this.revision = revision;
@@ -312,6 +314,7 @@ export class Directory {
   setUser(name: string, change: UserChange): void {
     const old = this.find(name)?.identity ?? { ...NEW_IDENTITY, generation: this.revision + 1 };
     if (old.parent !== null) throw new IdentityError("name taken", `${name} is a service account`);
+    if (this.isDeleted(name)) this.keys.needAll(); // `allowedIn` is read with them
     const bucket = this.allowedIn.get(name);
     if (bucket !== undefined && this.isDeleted(name))
       throw new IdentityError(
@@ -363,6 +366,7 @@ export class Directory {
 
   /** Deletes a user with its service accounts, or one service account. Their names can be used again. */
   deleteKey(name: string): void {
+    if (!this.find(name)?.identity.parent) this.keys.needAll(); // `tidy` deletes a user's accounts
     const row = { sealed: NO_VALUE, grants: [], name: null, identity: NEW_IDENTITY, limits: null };
     this.keys.set(name, { ...row, createdMs: this.nowMs, isRevoked: true });
   }
@@ -384,8 +388,8 @@ export class Directory {
     return moved.map(([name]) => name);
   }
 
-  /** Deletes some service accounts whose parent is gone, and erases some rows of keys deleted long ago. */
-  tidy(): void {
+  /** Deletes some service accounts whose parent is gone, and erases some rows of keys deleted long ago. Returns whether there were any. */
+  tidy(): boolean {
     const ended = this.keys.entries().filter(([name]) => this.isDeleted(name));
     const due = ended.filter(
       ([name, { isRevoked, createdMs }]) =>
@@ -394,6 +398,7 @@ export class Directory {
     for (const [name, { isRevoked }] of due.slice(0, TIDIED_COUNT_MAX))
       if (isRevoked) this.keys.set(name, null);
       else this.deleteKey(name);
+    return due.length > 0;
   }
 
   /** Names a policy of these users, or of their service accounts, that depends on their groups. */
@@ -425,9 +430,22 @@ export class Directory {
     const row = this.keys.get(parent);
     const isAlive = row === null ? parent === this.keyring.root.accessKey : !row.isRevoked;
     if (!isAlive || row?.identity?.parent) throw missing("user", parent);
-    const siblings = this.all().filter(([, { identity }]) => identity.parent === parent);
-    this.makeRoom("service accounts of one parent", siblings, ACCOUNTS_PER_PARENT_MAX);
+    if (this.mayHave(ACCOUNTS_PER_PARENT_MAX))
+      this.makeRoom(
+        "service accounts of one parent",
+        this.accountsOf(parent),
+        ACCOUNTS_PER_PARENT_MAX,
+      );
     return { ...NEW_IDENTITY, parent, generation: row?.identity?.generation ?? 0 };
+  }
+
+  private accountsOf(parent: string): [string, IdentityRow][] {
+    return this.all().filter(([, { identity }]) => identity.parent === parent);
+  }
+
+  /** Whether there may be this many users and service accounts. It needs no list of them. */
+  private mayHave(count: number): boolean {
+    return this.unreadCount + this.keys.size >= count;
   }
 
   /** Makes room for one more among `keys`. At the limit, it deletes the account that expired first. */
@@ -455,7 +473,7 @@ export class Directory {
     const identity = { ...given, isDisabled: change.isDisabled ?? given.isDisabled };
     const sealed = this.sealedSecret(accessKey, change.secret, old?.sealed);
     const { grants = [], createdMs = this.nowMs } = old ?? {};
-    if (old === null && this.keys.size >= IDENTITY_COUNT_MAX)
+    if (old === null && this.mayHave(IDENTITY_COUNT_MAX))
       this.makeRoom("users and service accounts", this.all(), IDENTITY_COUNT_MAX);
     this.keys.set(accessKey, {
       sealed,
