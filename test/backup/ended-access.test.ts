@@ -194,7 +194,8 @@ for (const [how, end] of Object.entries(ENDINGS))
       false,
     ]);
     expect(rows.get(rowKeys.accessKey("bob"), keyRow)?.identity?.policies).toEqual(["readonly"]);
-    expect(named).toEqual(["user ann"]);
+    const accounts = how === "got another secret" ? ["service account job"] : [];
+    expect(named).toEqual([...accounts, "user ann"]);
   });
 
 test("a service account that was narrowed or expires earlier comes back disabled", async () => {

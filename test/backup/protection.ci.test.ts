@@ -116,7 +116,7 @@ test("an older backup comes back with the newest secret and authority", async ()
     cairn s3 key create --access-key job --secret-key a-long-secret --parent $root
     echo job:a-long-secret > job.key
     cairn backup create backups
-    cairn secret rotate --yes; cairn s3 key delete $root --yes
+    cairn secret rotate --yes; cairn s3 key update --enable job; cairn s3 key delete $root --yes
     cairn tls rotate; cairn backup create backups; cairn tls rotate --finish --yes
     cairn tls ca > new.pem; cairn backup create backups
     cairn env | sed -n 's/^export AWS_.*ACCESS_KEY.*=//p' | paste -sd: > new.key`,

@@ -412,3 +412,18 @@ test("the settings' key stays disabled through a start, a new secret and a start
   }
   expect([disable(false), sim.key()]).toMatchObject(["ok", renewed]);
 });
+
+test.each([
+  ["at once", []],
+  ["after a start without it", [NEXT]],
+])("a new secret of the settings' key disables its service accounts, %s", (_, between) => {
+  const sim = new Started();
+  const account = { parent: "app", secret: "a-long-secret" };
+  const identities = { serviceAccounts: { declared: account } };
+  sim.restart(ALL, { key: KEY, identities });
+  sim.declare({ serviceAccounts: { stolen: account } });
+  expect(sim.working("stolen")).toEqual(["stolen"]);
+  for (const key of between) sim.restart(ALL, { key });
+  sim.restart(ALL, { key: { ...KEY, secretKey: "second-secret" }, identities });
+  expect(["stolen", "declared"].flatMap((name) => sim.working(name))).toEqual(["declared"]);
+});

@@ -63,7 +63,7 @@ const userCreate = command({
 const userUpdate = command({
   name: "s3 user update",
   summary: "Change a user's policies, groups or secret",
-  details: REPLACES,
+  details: `${REPLACES} A new secret disables the user's service accounts, until you enable each.`,
   args: nameArg("user"),
   options: [policyOption, groupOption, ...secretOptions, ...statusOptions],
   errors,

@@ -78,15 +78,27 @@ export async function secretFrom({
   return text.trim();
 }
 
+/** Names the service accounts that a new secret of their parent has disabled. */
+export function reportDisabled(
+  ctx: Pick<Context, "logLine">,
+  accounts: readonly string[] = [],
+): void {
+  if (accounts.length > 0)
+    ctx.logLine(
+      `the former secret may have made these service accounts, so they are now disabled: ${namesText(accounts)}\nenable each one that you know with \`cairn s3 key update --enable KEY\``,
+    );
+}
+
 /** Sends a change, and returns the secrets that the cluster has generated for it. */
 export async function changeIdentities(
-  ctx: Pick<Context, "cluster" | "timeoutMs">,
+  ctx: Pick<Context, "cluster" | "timeoutMs" | "logLine">,
   changes: Declaration,
   expects?: DeclarationMode,
 ): Promise<Map<string, string>> {
   const cluster = await resolveCluster(ctx.cluster);
   const body = { changes, expects };
   const answer = await requestCluster(cluster, "POST /s3/identities", ctx.timeoutMs, { body });
+  reportDisabled(ctx, answer.disabledAccounts);
   return new Map(Object.entries(answer.secrets));
 }
 

@@ -29,6 +29,7 @@ import {
   keyRenewal,
   missingKeyName,
   namesText,
+  reportDisabled,
   secondKeyError,
   secretFrom,
   secretOptions,
@@ -238,7 +239,7 @@ export const keyUpdate = command({
   name: "s3 key update",
   summary: "Change an access key's grants, name, secret or expiry, or disable it",
   details:
-    "The change holds on every node at once. --disable also shuts out a user or a key that a node's settings declare, and no restart undoes it.",
+    "The change holds on every node at once. --disable also shuts out a user or a key that a node's settings declare, and no restart undoes it. A new secret disables the key's service accounts, until you enable each.",
   args: [{ name: "key", description: "the access key ID" }],
   options: updateOptions,
   errors: IDENTITY_ERRORS,
@@ -274,6 +275,7 @@ export const keyUpdate = command({
       const grants = grant.length > 0 ? grant : undefined;
       const body = { accessKey, grants, name, secretKey: secret, isDisabled, expiresMs };
       const key = await requestCluster(cluster, "POST /s3/update-key", ctx.timeoutMs, { body });
+      reportDisabled(ctx, key.disabledAccounts);
       return answer(key, `updated ${key.accessKey}: ${grantsText(key)}`);
     }
     const isUser = identity.parent === null;

@@ -10,13 +10,13 @@ import { runJob } from "../../engine/operations/s3-jobs.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { namesText } from "./identity-options.ts";
+import { reportDisabled } from "./identity-options.ts";
 
 export const secretRotate = command({
   name: "secret rotate",
   summary: "Replace the cluster secret, and with it the root key of S3",
   details:
-    "Access keys and encrypted objects keep working. The old root key keeps its rights until you revoke it, and its service accounts move to the new root key. A node that is down takes up the new secret when it returns. The authority of --tls auto stays, so after a leak run `cairn tls rotate` as well. If the command is interrupted, nothing is lost: run it again.",
+    "Access keys and encrypted objects keep working. The old root key keeps its rights until you revoke it. Its service accounts move to the new root key, and are disabled until you enable each. A node that is down takes up the new secret when it returns. The authority of --tls auto stays, so after a leak run `cairn tls rotate` as well. If the command is interrupted, nothing is lost: run it again.",
   args: [],
   options: [
     {
@@ -73,11 +73,7 @@ export const secretRotate = command({
         );
         throw result;
       }
-      const { rootAccounts = [] } = result;
-      if (rootAccounts.length > 0)
-        ctx.logLine(
-          `these service accounts now belong to the new root key, so after a leak check that you know each: ${namesText(rootAccounts)}`,
-        );
+      reportDisabled(ctx, result.rootAccounts);
       await ctx.answer({ ...rotated, resealed: result }, text(result));
     }
   },

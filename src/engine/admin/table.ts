@@ -454,7 +454,7 @@ export const ROUTES = {
       changes: uncheckedObject<object>(),
       expects: optional(oneOf("absent", "present", "add", "remove")),
     },
-    answer: { secrets: byName(text) },
+    answer: { secrets: byName(text), disabledAccounts: optional(texts) },
   },
   "POST /s3/check-issuer": {
     ...S3_POST,
@@ -477,7 +477,7 @@ export const ROUTES = {
       isDisabled: someFlag,
       expiresMs: optional(orNull(uint)),
     },
-    answer: { accessKey: text, grants: texts },
+    answer: { accessKey: text, grants: texts, disabledAccounts: optional(texts) },
   },
   "POST /s3/revoke": {
     ...S3_POST,

@@ -132,6 +132,8 @@ export const keySteps: readonly Step[] = [
       )
         return;
       life.endSecrets(accessKey);
+      for (const [holder, parent] of life.state(parents))
+        if (parent === accessKey) life.access.close({ holder });
       life.addCredential(accessKey, { accessKey, secretKey });
     },
   },

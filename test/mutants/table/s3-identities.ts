@@ -20,6 +20,18 @@ const NO_MORE = "a derived key has no more than its parent";
 const EXPIRE = "expire by the voters";
 
 export const identityMutants: readonly Mutant[] = [
+  accounts("accounts-outlive-secret", "a new secret disables", [
+    "«old?.identity.parent === null» && sealed !== old.sealed",
+    "false",
+  ]),
+  accounts("accounts-outlive-key-secret", "a new secret of a key", [
+    "«old !== null» && sealed !== old.sealed",
+    "false",
+  ]),
+  accounts("root-accounts-stay-on", "the root key's service accounts", [
+    "parent: keyring.root.accessKey, isDisabled: «true»",
+    "false",
+  ]),
   {
     name: "identity.import-undoes-change",
     test: ["s3/import/identities", "later runs leave"],

@@ -4,11 +4,12 @@ import { toPromise } from "../../../src/engine/host/task.ts";
 import { secretRowOf } from "../../../src/engine/s3/api/data/secret-row.ts";
 import { lockAfter } from "../../../src/engine/s3/audit/retention.ts";
 import { editIdentities, readDirectory } from "../../../src/engine/s3/identity/edit.ts";
+import { applySettings } from "../../../src/engine/s3/identity/settings.ts";
 import { parseRecord, withParent } from "../../../src/engine/s3/metadata/audit/record.ts";
 import { locksText } from "../../../src/engine/s3/metadata/locks.ts";
 import { RAW_CODEC } from "../../../src/engine/s3/metadata/rows.ts";
 import { rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
-import { ALL_RIGHTS, Keyring } from "../../../src/engine/s3/policy/keys.ts";
+import { ALL_RIGHTS, Keyring, PRESET_KEY_NAME } from "../../../src/engine/s3/policy/keys.ts";
 import { randomBytes } from "../cluster.ts";
 import { inBucket } from "../master.ts";
 import { Bench, keysOf, statement } from "./bench.ts";
@@ -28,7 +29,57 @@ function rotate(bench: Bench) {
 const adopt = (bench: Bench) =>
   toPromise(editIdentities(bench.editor, "", (directory) => directory.adoptRootAccounts()));
 
-test("the root key's service accounts outlive it, and it administers until it is revoked", async () => {
+/** The answers to a read of a missing object, by a key that works and by one that does not. */
+const [WORKS, ENDED] = ["NoSuchKey", "InvalidAccessKeyId"];
+const enable = (bench: Bench, name: string) =>
+  bench.declare({ serviceAccounts: { [name]: { isDisabled: false } } }, "present");
+
+test("a new secret disables a user's service accounts, until each is enabled by name", async () => {
+  const bench = new Bench();
+  for (const name of ["ann", "bob"]) await bench.user(name, statement("Allow", "s3:*"));
+  const parents = { stolen: "ann", known: "ann", other: "bob" };
+  for (const [name, parent] of Object.entries(parents)) await bench.account(name, parent);
+  const codes = () => Promise.all(Object.keys(parents).map((name) => bench.code(keysOf(name))));
+  await bench.declare({ users: { ann: { secret: keysOf("ann").secretKey } } });
+  await bench.declare({ serviceAccounts: { known: { secret: keysOf("known").secretKey } } });
+  expect(await codes()).toEqual([WORKS, WORKS, WORKS]);
+  await bench.declare({ users: { ann: { secret: "a-new-secret", isDisabled: true } } });
+  await bench.declare({ users: { ann: { isDisabled: false } } });
+  expect(await codes()).toEqual([ENDED, ENDED, WORKS]);
+  await enable(bench, "known");
+  expect(await codes()).toEqual([ENDED, WORKS, WORKS]);
+});
+
+test("a new secret of a key that stands alone disables its service accounts too", async () => {
+  const bench = new Bench();
+  const stolen = await bench.account("stolen", bench.standalone("app", [ALL_RIGHTS]).accessKey);
+  const update = (change: object) =>
+    toPromise(
+      editIdentities(bench.editor, "", (directory) => directory.setPlainKey("app", change)),
+    );
+  await update({ name: "renamed" });
+  expect(await bench.code(stolen)).toBe(WORKS);
+  await update({ secret: "a-new-secret" });
+  expect(await bench.code(stolen)).toBe(ENDED);
+});
+
+test("a new secret in the settings spares only the service accounts that they declare", async () => {
+  const bench = new Bench();
+  const serviceAccounts = { reports: { parent: "ann", secret: keysOf("reports").secretKey } };
+  const start = (secret: string) => {
+    const users = { ann: { secret, policies: ["readwrite"] } };
+    return toPromise(
+      editIdentities(bench.editor, "", (all) => applySettings(all, { users, serviceAccounts })),
+    );
+  };
+  await start("the-leaked-secret");
+  const stolen = await bench.account("stolen", "ann", { name: PRESET_KEY_NAME });
+  await start("a-new-secret");
+  expect(await bench.code(stolen)).toBe(ENDED);
+  expect(await bench.code(keysOf("reports"))).toBe(WORKS);
+});
+
+test("the root key's service accounts outlive it once they are enabled, and it administers until it is revoked", async () => {
   const bench = new Bench();
   const shop = await bench.account("shop", bench.root.accessKey);
   await bench.account("other", bench.standalone("app", [ALL_RIGHTS]).accessKey);
@@ -38,6 +89,8 @@ test("the root key's service accounts outlive it, and it administers until it is
   const late = await bench.account("late", old.accessKey);
   bench.master.run({ kind: "revoke-key", accessKey: old.accessKey });
   expect(await adopt(bench)).toEqual([]);
+  expect(await bench.code(shop, GROUPS)).toBe("InvalidAccessKeyId");
+  await enable(bench, "shop");
   expect(await bench.code(shop, GROUPS)).toBe("ok");
   expect(await bench.code(late)).toBe("InvalidAccessKeyId");
 });

@@ -158,7 +158,7 @@ test("a plain key is disabled, expires and gets a new secret, and the keys below
   expect(await codesAfter({ name: "late" })).toEqual([ENDED, ENDED, "ExpiredToken"]);
   expect((await bench.sts(app)).code).toBe("InvalidClientTokenId");
   const WRONG = "SignatureDoesNotMatch";
-  expect(await codesAfter({ expiresMs: null, secretKey: secret })).toEqual([WRONG, WORKS, WRONG]);
+  expect(await codesAfter({ expiresMs: null, secretKey: secret })).toEqual([WRONG, ENDED, WRONG]);
   expect(await bench.code({ accessKey: "app", secretKey: secret })).toBe(WORKS);
   expect(
     await bench.outcome(createKey, { ...keysOf("brief"), grants: ["docs:r"], expiresMs }),

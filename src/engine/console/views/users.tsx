@@ -138,7 +138,11 @@ function Editor({ kind, old }: { kind: HolderKind; old: Holder }): JSX.Element {
           name="secret"
           required={isNew}
           {...checkedBy(checkSecret)}
-          hint={isNew ? "It is not shown again." : "Leave it empty to keep the present one."}
+          hint={
+            isNew
+              ? "It is not shown again."
+              : "Leave it empty to keep the present one. A new one disables the user's service accounts."
+          }
         />
       )}
       <Choices title="Policies" chosen={old.policies} load={NAMES_OF.policy} />

@@ -7,6 +7,7 @@ import { type Task, toPromise } from "../../host/task.ts";
 import { ProviderFailure } from "../api/sign-in/provider.ts";
 import type { SignIn } from "../api/sign-in/sign-in.ts";
 import { applyDeclaration, type DeclarationMode, declarationIn } from "../identity/declaration.ts";
+import type { Directory } from "../identity/directory.ts";
 import {
   editIdentities,
   editUndeclared,
@@ -60,13 +61,17 @@ export function* listIdentities(admin: S3Admin): Task<ListedIdentities> {
 export function* changeIdentities(
   admin: S3Admin,
   { changes, expects }: { readonly changes: object; readonly expects?: DeclarationMode },
-): Task<{ secrets: Record<string, string> }> {
+): Task<{ secrets: Record<string, string>; disabledAccounts: string[] | undefined }> {
   const declaration = declarationIn(changes);
-  const secrets = yield* editUndeclared(editorOf(admin), "", (directory) =>
-    applyDeclaration(directory, declaration, expects),
-  );
-  return { secrets };
+  return yield* editUndeclared(editorOf(admin), "", (directory) => ({
+    secrets: applyDeclaration(directory, declaration, expects),
+    disabledAccounts: disabledAccountsIn(directory),
+  }));
 }
+
+/** The service accounts that a new secret has disabled, as the optional field of an answer. */
+export const disabledAccountsIn = ({ disabledAccounts }: Directory): string[] | undefined =>
+  disabledAccounts.length === 0 ? undefined : disabledAccounts;
 
 export function* revokeSessions(
   admin: S3Admin,

@@ -29,7 +29,7 @@ import {
   makeCredentials,
   type S3Credentials,
 } from "../policy/keys.ts";
-import { editorOf } from "./identities.ts";
+import { disabledAccountsIn, editorOf } from "./identities.ts";
 import type { S3Admin } from "./routes.ts";
 
 type Described = {
@@ -191,7 +191,7 @@ export function* updateKey(
   request: Given<Described & { ifDigest: string; secretKey: string }> &
     Limits &
     Pick<Described, "accessKey">,
-): Task<Described> {
+): Task<Described & { disabledAccounts: string[] | undefined }> {
   const { table, keyring } = admin;
   const { accessKey, grants, ifDigest, name, secretKey: secret, isDisabled, expiresMs } = request;
   const isOfPlainKey = [secret, isDisabled, expiresMs].some((each) => each !== undefined);
@@ -219,11 +219,13 @@ export function* updateKey(
   if (parent && grants !== undefined)
     throw usage(`${accessKey} has the rights of ${parent}, and no grants of its own`);
   if (old.identity === null && grants?.length === 0) throw usage(NO_GRANT);
+  let disabledAccounts: string[] | undefined;
   if (isOfPlainKey)
-    yield* editUndeclared(editorOf(admin), "", (directory) => {
+    disabledAccounts = yield* editUndeclared(editorOf(admin), "", (directory) => {
       mustBeCurrent(directory, accessKey, ifDigest);
       alive(directory.keys.get(accessKey));
       directory.setPlainKey(accessKey, { grants, name, secret, isDisabled, expiresMs });
+      return disabledAccountsIn(directory);
     });
   else {
     if (name !== undefined && name !== old.name)
@@ -232,7 +234,7 @@ export function* updateKey(
     yield* commitUnlessStale(admin, { kind: "update-key", ...update }, ifDigest);
   }
   const row = read();
-  return { accessKey, name: row.name ?? undefined, grants: row.grants };
+  return { accessKey, name: row.name ?? undefined, grants: row.grants, disabledAccounts };
 }
 
 /** Throws if settings declare a key, which their next start could not bring back after a revocation. */

@@ -11,7 +11,7 @@ import { findBucket } from "../api/call.ts";
 import { readBarrier } from "../chunks/deps.ts";
 import type { Declaration } from "../identity/declaration.ts";
 import { editIdentities } from "../identity/edit.ts";
-import { applySettings } from "../identity/settings.ts";
+import { applySecret, applySettings } from "../identity/settings.ts";
 import { auditOf } from "../metadata/audit/trail.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { isDroppedKey } from "../metadata/dropped-key.ts";
@@ -85,11 +85,12 @@ export function* applyPresets(
   if (buckets.length + (server?.folders.length ?? 0) > 0) yield* acls.settle(admin.table);
   const apply = (bucket: PresetBucket): Task =>
     applyBucket(admin, bucket, acls.areOnInNewBuckets, notify);
+  const accounts = Object.keys(identities?.serviceAccounts ?? {});
   if (key !== null && server !== undefined) {
     yield* applyFolders(admin, server.folders, apply, notify);
-    yield* applyRootUser(admin, key, notify);
+    yield* applyRootUser(admin, key, accounts, notify);
   } else if (key !== null) {
-    yield* applyKey(admin, key, notify);
+    yield* applyKey(admin, key, accounts, notify);
     yield* nameKey(admin, key.accessKey);
   }
   for (const bucket of buckets) yield* apply(bucket);
@@ -107,13 +108,14 @@ function* commit(admin: S3Admin, command: S3Command): Task {
   if (error !== "") throw new EngineError("S3_CONFLICT", `${command.kind} was refused: ${error}`);
 }
 
-/** Creates or updates the configured key. It keeps any grants that an operator has set since. */
+/** Creates or updates the configured key. It keeps any grants that an operator has set since. `accounts` are the declared ones. */
 function* applyKey(
   admin: S3Admin,
   key: S3Credentials & { name?: string },
+  accounts: readonly string[],
   notify: ReportChange,
 ): Task {
-  const { table, keyring, view } = admin;
+  const { table, keyring } = admin;
   const { accessKey, secretKey } = key;
   const rowKey = rowKeys.accessKey(accessKey);
   const row = table.deps.read((rows) => rows.get(rowKey, keyRow));
@@ -148,8 +150,7 @@ function* applyKey(
     yield* commit(admin, { kind: "update-key", accessKey, grants, name: PRESET_KEY_NAME });
   }
   if (!keyring.isUnreadable(accessKey, row) && hasSecret()) return;
-  const items = [{ key: rowKey, was: row.sealed, now: keyring.seal(key, view.random) }];
-  yield* commit(admin, { kind: "reseal", items });
+  yield* editIdentities(editorOf(admin), "", (directory) => applySecret(directory, key, accounts));
   yield* readBarrier(table.deps);
   if (!hasSecret()) throw new EngineError("S3_CONFLICT", `${accessKey} has just changed`);
   notify("warn", "access key has the new secret of the settings", { accessKey });
@@ -173,9 +174,14 @@ function* applyFolders(
 }
 
 /** Sets the root user. A key that had another purpose gets all rights. */
-function* applyRootUser(admin: S3Admin, root: S3Credentials, notify: ReportChange): Task {
+function* applyRootUser(
+  admin: S3Admin,
+  root: S3Credentials,
+  accounts: readonly string[],
+  notify: ReportChange,
+): Task {
   const { accessKey } = root;
-  yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, notify);
+  yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, accounts, notify);
   const row = admin.table.deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow));
   if (row === null || row.isRevoked || row.identity !== null || row.name === PRESET_KEY_NAME)
     return;

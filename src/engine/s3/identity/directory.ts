@@ -143,6 +143,10 @@ export class Directory {
   readonly revocations = new RowMap(issuerKeys.revocation, revocationRow);
   /** For each name that a bucket's policy allows something, one such bucket. It is read only if a key was deleted. */
   readonly allowedIn = new Map<string, string>();
+  /** The service accounts that the settings being applied declare. No leaked secret has made those. */
+  declaredAccounts: readonly string[] = [];
+  /** The service accounts that this change has disabled, since their parent got a new secret. */
+  readonly disabledAccounts: string[] = [];
   readonly revision: number;
   readonly random: Random;
   readonly keyring: Keyring;
@@ -353,8 +357,10 @@ export class Directory {
     if (isDroppedKey(old) && change.isDisabled === false && change.secret === undefined)
       throw usage(`${accessKey} was dropped, and works again only with a new secret`);
     const isRevived = isDroppedKey(old) && change.isDisabled === false;
+    const sealed = this.sealedSecret(accessKey, change.secret, old?.sealed);
+    if (old !== null && sealed !== old.sealed) this.disableAccountsOf(accessKey);
     this.keys.set(accessKey, {
-      sealed: this.sealedSecret(accessKey, change.secret, old?.sealed),
+      sealed,
       grants: [...(change.grants ?? old?.grants ?? [])],
       name: (change.name ?? (isRevived ? null : old?.name)) || null,
       createdMs: old?.createdMs ?? this.nowMs,
@@ -371,7 +377,10 @@ export class Directory {
     this.keys.set(name, { ...row, createdMs: this.nowMs, isRevoked: true });
   }
 
-  /** Gives the service accounts of earlier root keys to the present one, and returns their names. */
+  /**
+   * Gives the service accounts of earlier root keys to the present one, and returns their names. They are
+   * disabled, since a leaked root key may have made them.
+   */
   adoptRootAccounts(): string[] {
     const { keyring } = this;
     const moved = this.all()
@@ -383,7 +392,7 @@ export class Directory {
     for (const [name, row] of moved)
       this.keys.set(name, {
         ...row,
-        identity: { ...row.identity, parent: keyring.root.accessKey },
+        identity: { ...row.identity, parent: keyring.root.accessKey, isDisabled: true },
       });
     return moved.map(([name]) => name);
   }
@@ -475,6 +484,7 @@ export class Directory {
     const { grants = [], createdMs = this.nowMs } = old ?? {};
     if (old === null && this.mayHave(IDENTITY_COUNT_MAX))
       this.makeRoom("users and service accounts", this.all(), IDENTITY_COUNT_MAX);
+    if (old?.identity.parent === null && sealed !== old.sealed) this.disableAccountsOf(accessKey);
     this.keys.set(accessKey, {
       sealed,
       grants,
@@ -486,6 +496,16 @@ export class Directory {
     });
   }
 
+  /** Whoever had a key's former secret may have made its service accounts, and knows their secrets. */
+  private disableAccountsOf(parent: string): void {
+    for (const [name, row] of this.accountsOf(parent)) {
+      if (row.identity.isDisabled || this.declaredAccounts.includes(name)) continue;
+      this.keys.set(name, { ...row, identity: { ...row.identity, isDisabled: true } });
+      this.disabledAccounts.push(name);
+    }
+  }
+
+  /** Returns `old` itself if the secret stays the same. */
   private sealedSecret(accessKey: string, secretKey?: string, old?: Uint8Array): Uint8Array {
     if (secretKey === undefined) {
       if (old === undefined) throw usage(`${accessKey} is new, and needs a secret`);

@@ -4,9 +4,10 @@
  * out and reported, and holds up neither the other entries nor the node.
  */
 
+import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { DROPPED_KEY_NAME } from "../metadata/dropped-key.ts";
-import { PRESET_KEY_NAME } from "../policy/keys.ts";
+import { PRESET_KEY_NAME, type S3Credentials } from "../policy/keys.ts";
 import { applyDeclaration, type Declaration, declarationIn } from "./declaration.ts";
 import { type AccountChange, type Directory, scratchDirectory } from "./directory.ts";
 import { deleteIssuer, NEW_ISSUER, NEW_ROLE } from "./issuers.ts";
@@ -40,6 +41,7 @@ export function applySettings(directory: Directory, declaration: Declaration): A
       .filter(({ entry }) => entry === null),
   ];
   const [conflicts, changed]: [string[], string[]] = [[], []];
+  directory.declaredAccounts = Object.keys(declaration.serviceAccounts ?? {});
   for (const { section, name, entry } of steps)
     try {
       const isKey = section === "users" || section === "serviceAccounts";
@@ -69,6 +71,25 @@ export function applySettings(directory: Directory, declaration: Declaration): A
   return { conflicts, changed };
 }
 
+/** Gives the settings' own key its secret. `accounts` are the service accounts that they declare. */
+export function applySecret(
+  directory: Directory,
+  key: S3Credentials,
+  accounts: readonly string[],
+): void {
+  const { keys, keyring, random } = directory;
+  const { accessKey, secretKey: secret } = key;
+  const row = keys.get(accessKey);
+  if (row?.isRevoked !== false) return;
+  const sealed = keyring.seal(key, random);
+  const stored = keyring.open("access", accessKey, row.sealed);
+  const isAsDropped =
+    stored !== null && fromUtf8(stored).endsWith(`.${keyring.secretMarkOf(accessKey, sealed)}`);
+  directory.declaredAccounts = accounts;
+  if (isAsDropped) keys.set(accessKey, { ...row, sealed });
+  else directory.setPlainKey(accessKey, { secret });
+}
+
 /**
  * Ends what settings have made and `isNamed` does not know, and returns its IDs. Roles and issuers are
  * deleted. Keys, users and service accounts keep their rows, so that settings can bring them back.
@@ -81,10 +102,12 @@ export function endUnnamed(directory: Directory, isNamed: (id: string) => boolea
     const { name, isRevoked, identity } = row;
     const isInForce = name === PRESET_KEY_NAME && !isRevoked && !identity?.isDisabled;
     if (!isInForce || !ends(`key ${accessKey}`)) continue;
-    // A key that stands alone also loses its secret, since 0.8.0 does not go by the name.
+    // A key that stands alone also loses its secret, so that another name does not revive it. Only
+    // the secret's mark stays, by which `applySecret` knows it again.
+    const secretKey = `${random(32).toHex()}.${keyring.secretMarkOf(accessKey, row.sealed)}`;
     const change = identity
       ? { identity: { ...identity, isDisabled: true } }
-      : { sealed: keyring.seal({ accessKey, secretKey: random(32).toHex() }, random) };
+      : { sealed: keyring.seal({ accessKey, secretKey }, random) };
     keys.set(accessKey, { ...row, ...change, name: DROPPED_KEY_NAME });
   }
   for (const [name, { isFromSettings }] of roles.entries())

@@ -115,6 +115,9 @@ export class AccessModel {
   add(holder: Holder, more: Pick<Credential, "token" | "parentSecret"> = {}): Credential {
     const credential = { accessKey: holder.name, secretKey: holder.secret, holder, ...more };
     if (!this.holders.includes(holder)) this.holders.push(holder);
+    // A new secret disables the service accounts that the former one could have made.
+    for (const account of this.existing("account"))
+      if (account.parent === holder) account.isDisabled = true;
     this.credentials.push(credential);
     return credential;
   }
