@@ -21,8 +21,20 @@ export const requestMutants: readonly Mutant[] = [
     "true",
   ]),
   bug("key-sees-other-services", "lines", "a key needs", [
-    'filter: «{ ...asked.filter, service: "s3" }»',
+    'filter = «{ ...asked.filter, service: "s3" } as const»',
     "asked.filter",
+  ]),
+  bug("search-ignores-deny", "lines", "a search obeys", [
+    "lines: «undeniedLines(call, lines)»",
+    "lines",
+  ]),
+  bug("cursor-gives-names-away", "lines", "a search obeys", [
+    "denialsOf(call).length > 0",
+    "false",
+  ]),
+  bug("trace-ignores-deny", "lines", "a trace obeys", [
+    "shown = «undeniedLines(call, lines)»",
+    "lines",
   ]),
   bug("trace-outlives-right", "lines", "a trace ends", [
     "«refreshCaller(call);»\n      admin.require",

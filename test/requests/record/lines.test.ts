@@ -232,6 +232,61 @@ test("no line has a secret, a signature or a token, wherever a client puts it", 
   expect(await lines({ object: "other" })).toEqual([expect.not.objectContaining({ owner: "ada" })]);
 });
 
+function searchAs(bench, keys, filter: object, limit = 50) {
+  const query = `filter=${encodeURIComponent(JSON.stringify(filter))}&limit=${limit}`;
+  const path = `/minio/admin/v3/cairn-requests?${query}`;
+  const headers = { "x-cairn-admin": "1" };
+  return bench.answer({
+    ...signRaw("http://localhost", keys, { method: "GET", path, headers }),
+    port: "console",
+  });
+}
+
+const HIDDEN_LINES = [
+  { bucket: "own", object: "hidden" },
+  { bucket: "own", credential: "hidden" },
+  { bucket: "docs", object: "staff/hidden" },
+  { bucket: "docs", object: ".cairn-kept/staff/hidden" },
+  { bucket: "docs", object: "copy", detail: "from=own/hidden" },
+];
+const deniedTracer = (bench) =>
+  bench.user(
+    "tracer",
+    { Effect: "Allow", Action: "admin:ServerTrace" },
+    statement("Deny", "s3:ListBucket", "own"),
+    statement("Deny", "s3:GetObject", "docs/staff/*"),
+  );
+
+test("a search obeys the caller's Deny, and its cursor gives away no name", async () => {
+  const { bench, members } = recording();
+  const tracer = await deniedTracer(bench);
+  for (const line of [{ bucket: "docs", object: "shown" }, ...HIDDEN_LINES]) members.add("a", line);
+  const found = async (filter: object, limit?: number) =>
+    JSON.parse((await searchAs(bench, tracer, filter, limit)).text);
+  expect((await found({})).lines).toMatchObject([{ object: "shown" }]);
+  expect((await found({ object: "sh", isPrefix: true })).lines).toHaveLength(1);
+  expect((await found({ object: "other" })).lines).toEqual([]);
+  const guess = (object: string) => found({ bucket: "docs", object, isPrefix: true }, 1);
+  expect((await guess("staff/h")).next).toBe((await guess("staff/x")).next);
+});
+
+test("a trace obeys the caller's Deny", async () => {
+  const { bench, members } = recording();
+  const tracer = await deniedTracer(bench);
+  let shown = "";
+  bench.onAhead = (text) => {
+    shown += text;
+  };
+  const tracing = bench.request(tracer, "GET /minio/admin/v3/trace?s3=true&threshold=0s");
+  await until(() => shown !== "");
+  for (const line of [...HIDDEN_LINES, { bucket: "docs", object: "shown" }]) members.add("a", line);
+  await until(() => shown.includes("/docs/shown"));
+  await bench.declare({ users: { tracer: { isDisabled: true } } });
+  members.add("a", { bucket: "docs", object: "later" });
+  await tracing;
+  expect(shown.trim().split("\n")).toHaveLength(1);
+});
+
 test("a key needs admin:ServerTrace to search or follow, and then sees only S3", async () => {
   const { bench, members } = recording();
   members.add("a", { service: "kv", object: "/registry/secrets/db" });
@@ -243,14 +298,7 @@ test("a key needs admin:ServerTrace to search or follow, and then sees only S3",
     }),
     tracer: await bench.user("tracer", { Effect: "Allow", Action: "admin:ServerTrace" }),
   };
-  const search = (keys, filter: object) => {
-    const path = `/minio/admin/v3/cairn-requests?filter=${encodeURIComponent(JSON.stringify(filter))}`;
-    const headers = { "x-cairn-admin": "1" };
-    return bench.answer({
-      ...signRaw("http://localhost", keys, { method: "GET", path, headers }),
-      port: "console",
-    });
-  };
+  const search = (keys, filter: object) => searchAs(bench, keys, filter);
   for (const filter of [{}, { service: "kv" }])
     expect(JSON.parse((await search(users.tracer, filter)).text).lines).toMatchObject([
       { object: "photo" },

@@ -1,18 +1,24 @@
 /**
  * `mc admin trace`, and the console's search in the record of requests. A key sees only the lines of S3,
- * since it has no rights in the other services.
+ * since it has no rights in the other services, and none of an object that its policies deny it.
  */
 import { parseDuration } from "../../../base/units.ts";
 import { catching, type Task, taskOf } from "../../../host/task.ts";
-import { outcomeOf } from "../../../requests/filter.ts";
+import { matchesFilter, outcomeOf } from "../../../requests/filter.ts";
+import type { RequestLine } from "../../../requests/line.ts";
 import { isOfS3Api, MINIO_S3_TRACE, minioTraceEntry } from "../../../requests/minio-forms.ts";
 import { searchRequestIn } from "../../../requests/search.ts";
 import type { RequestAccess } from "../../../requests/service.ts";
 import type { TraceNews } from "../../../requests/trace.ts";
 import { traceNewsText } from "../../../requests/words.ts";
+import type { Action } from "../../policy/actions.ts";
+import type { Policy } from "../../policy/statement.ts";
 import { asS3Error, notImplemented } from "../../protocol/errors.ts";
 import { fetchAgreedTime } from "../access/context.ts";
+import { PolicyJudge } from "../access/judge.ts";
+import { formerNamesOf } from "../access/kept-names.ts";
 import { refuseExpiredKey } from "../auth/caller.ts";
+import { findBucket, type S3Call } from "../call.ts";
 import { refreshCaller } from "../events/reader.ts";
 import { type AdminCall, type AdminOperation, invalidArgument } from "./admin-call.ts";
 
@@ -23,10 +29,42 @@ function requestsFor(admin: AdminCall): RequestAccess {
   return requests;
 }
 
+const denialsOf = ({ caller }: S3Call): Policy => caller.key?.identity?.denies ?? [];
+
+/** Leaves out each line that names what a Deny forbids the caller to list or to read, also as a copy's source. */
+function undeniedLines(call: S3Call, lines: readonly RequestLine[]): readonly RequestLine[] {
+  const denials = denialsOf(call);
+  if (denials.length === 0) return lines;
+  const isDenied = (name: string | undefined, key = ""): boolean => {
+    if (!name) return false;
+    const judge = new PolicyJudge(
+      call,
+      name,
+      call.peek((rows) => findBucket(rows, name)),
+    );
+    const denies = (action: Action, judgedAs: string): boolean =>
+      judge.effectOf({ action, key, judgedAs }, denials) === "deny";
+    return (
+      denies("ListBucket", key) ||
+      [key, ...formerNamesOf(key)].some((each) => denies("GetObject", each))
+    );
+  };
+  return lines.filter(({ bucket, object, detail = "" }) => {
+    const [, sourceBucket, sourceKey] = /^from=([^/]*)\/(.*)$/s.exec(detail) ?? [];
+    return !isDenied(bucket, object) && !isDenied(sourceBucket, sourceKey);
+  });
+}
+
 function* search(admin: AdminCall): Task<object> {
   const requests = requestsFor(admin);
   const asked = searchRequestIn(admin.call.query);
-  return yield* taskOf(requests.search({ ...asked, filter: { ...asked.filter, service: "s3" } }));
+  const { call } = admin;
+  // The cursor of a search by name would give away hidden names, one letter at a time.
+  const unnamed = denialsOf(call).length > 0 && { object: undefined, isPrefix: undefined };
+  const filter = { ...asked.filter, service: "s3" } as const;
+  const page = yield* taskOf(requests.search({ ...asked, filter: { ...filter, ...unnamed } }));
+  const lines = page.lines.filter((line) => matchesFilter(filter, line));
+  return { ...page, lines: undeniedLines(call, lines) };
 }
 
 /** A trace entry that `mc` prints as an error of that node. */
@@ -63,7 +101,7 @@ function* trace(admin: AdminCall): Task {
       if (call.caller.key?.identity?.needsTime) yield* fetchAgreedTime(call);
       refreshCaller(call);
       admin.require("admin:ServerTrace");
-      const shown = lines.filter(
+      const shown = undeniedLines(call, lines).filter(
         (line) => isOfS3Api(line) && (!wantsErrors || outcomeOf(line.status) !== "ok"),
       );
       const entries = [
