@@ -65,6 +65,7 @@ test("resealing shuts the old secret out, and leaves an object alone that is rep
   const deps = {
     read: (work: (rows: S3Rows) => unknown) => work(master.rows),
     timeMs: () => 0,
+    monotonicMs: () => 0,
     ask(body: WireRequest) {
       if (body.kind === "table.read") return futureOf(Promise.resolve({ kind: "table.version" }));
       replaced = put("replaced", next.sealingKey("data"));

@@ -83,9 +83,9 @@ export class Bench {
     return { table: this.table, keyring: this.keyring, random: randomBytes };
   }
 
-  declare(document: object, mode?: string) {
+  declare(document: object, mode?: string, editor = this.editor) {
     const change = (directory) => applyDeclaration(directory, declarationIn(document), mode);
-    return toPromise(editIdentities(this.editor, "", change));
+    return toPromise(editIdentities(editor, "", change));
   }
 
   /** Creates a user whose only policy has these statements. */

@@ -105,8 +105,12 @@ test("random changes at the same time leave no reference to what is gone", async
       for (let left = nextBelow(random, 3); left >= 0; left--) yield* sleep(deps, 1, "commit");
       return yield* commit(command);
     };
+    // One node's changes take turns, so each comes through another node.
+    const editors = [1, 2, 3, 4].map(() => ({ ...bench.editor, table: { ...bench.table } }));
     for (let round = 0; round < 12; round++) {
-      await Promise.all([1, 2, 3, 4].map(() => refusalOf(bench.declare(pick(...changes)()))));
+      await Promise.all(
+        editors.map((editor) => refusalOf(bench.declare(pick(...changes)(), undefined, editor))),
+      );
       const directory = await read(bench);
       for (const [, { identity }] of directory.all()) {
         for (const group of identity.groups) expect(directory.groups.get(group)).not.toBeNull();
