@@ -7,8 +7,12 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { BoltReader } from "../../src/engine/backup/keys/bolt-reader.ts";
-import { planKeys, restoredEntries } from "../../src/engine/backup/keys/saved-keys.ts";
-import { type SendRestore, sendKeys } from "../../src/engine/backup/keys/send-keys.ts";
+import { planRollback, restoredEntries } from "../../src/engine/backup/keys/saved-keys.ts";
+import {
+  rollbackSteps,
+  type SendRestore,
+  sendKeys,
+} from "../../src/engine/backup/keys/send-keys.ts";
 import { readSnapshotKeys } from "../../src/engine/backup/keys/snapshot-keys.ts";
 import { concatBytes, dataViewOf, fromUtf8, joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
@@ -18,7 +22,7 @@ import { ETCD_METHODS } from "../../src/engine/kv/etcd/proto.ts";
 import { keyValueOf } from "../../src/engine/kv/etcd/responses.ts";
 import { Bench, listed, put, remove, textOf } from "../kv/etcd/bench.ts";
 import type { Json } from "../kv/etcd/client.ts";
-import { fileOf, insist, keysInSnapshot, snapshotOf } from "../kv/etcd/saving.ts";
+import { fileOf, insist, keysInSnapshot, livePagesIn, snapshotOf } from "../kv/etcd/saving.ts";
 
 const fixture = (name: string): Uint8Array =>
   Bun.gunzipSync(
@@ -166,21 +170,25 @@ test("a foreign file is refused with its cause", () => {
 test("the plan compares values under the new prefix, and refuses a key that gets too long", async () => {
   const saved = keysInSnapshot(OWN, "k/2");
   const restore = { saved, target: utf8("x") };
+  const [first, second] = [...restoredEntries(restore)].filter(({ lease }) => lease === 0n);
   const live = async function* () {
-    yield [
-      { key: utf8("x"), value: [...saved.entries()][0]!.value },
-      { key: utf8("x0"), value: utf8("other") },
+    const keys = [
+      first,
+      { key: second.key, value: utf8("other") },
       { key: utf8("xy"), value: utf8("") },
     ];
+    yield { keys: [...keys, { key: utf8("xz"), value: utf8(""), isLeased: true }], revision: 1 };
   };
-  const plan = await planKeys(restore, live(), () => {});
-  const names = Object.values(plan).map(({ count, examples }) => [count, fromUtf8(examples[0]!)]);
-  expect(names).toEqual([
-    [9, expect.any(String)],
-    [1, "x0"],
-    [1, "xy"],
-    [1, "x"],
-  ]);
+  const plan = await planRollback(restore, live(), () => {});
+  const unleased = [...saved.entries()].filter(({ lease }) => lease === 0n);
+  expect(plan).toMatchObject({
+    added: { count: unleased.length - 2 },
+    changed: { examples: [second.key] },
+    deleted: { examples: [utf8("xy")] },
+    unchanged: { examples: [first.key] },
+    leased: { examples: [utf8("xz")] },
+  });
+  expect(unleased.length).toBeLessThan([...saved.entries()].length);
   expect(() => [...restoredEntries({ saved, target: new Uint8Array(1_000) })]).toThrow(
     "1001 bytes",
   );
@@ -188,7 +196,8 @@ test("the plan compares values under the new prefix, and refuses a key that gets
 
 test("a client that fails at any command has changed nothing or everything, and can run again", async () => {
   const restore = { saved: keysInSnapshot(OWN), target: utf8("") };
-  const wanted = listed(filledBench());
+  const wanted = [...restore.saved.entries()].filter(({ lease }) => lease === 0n).map(textOf);
+  const valuesOf = (lines: string[]): string[] => lines.map((line) => line.split(" ")[0]);
   const bench = new Bench().upgraded().finalized();
   for (const kind of ["restore-begin", "restore-stage", "restore-switch", null]) {
     insist(bench, remove("k", "l"));
@@ -198,13 +207,17 @@ test("a client that fails at any command has changed nothing or everything, and 
       bench.run({ kind: "restore-step" });
       return result;
     };
-    const hint = await sendKeys(restore, send, () => {}).then(
+    const hint = await sendKeys(
+      rollbackSteps(restore, livePagesIn(bench, "")),
+      send,
+      () => {},
+    ).then(
       () => "",
       (error: EngineError) => error.hint,
     );
     const hasSwitched = kind === null || kind === "restore-switch";
-    expect([listed(bench), hint?.startsWith("no key has changed")]).toEqual([
-      hasSwitched ? wanted : [],
+    expect([valuesOf(listed(bench)), hint?.startsWith("no key has changed")]).toEqual([
+      hasSwitched ? valuesOf(wanted) : [],
       !hasSwitched,
     ]);
   }

@@ -1,11 +1,11 @@
 /**
- * Random writes, backups, snapshots and restores of keys, in stores of every format. After each step, all
+ * Random writes, backups, snapshots, imports and rollbacks of keys, in stores of every format. After each step, all
  * ways to read the store must agree with a plain map, in which a restore is one assignment.
  */
 
 import { expect, test } from "bun:test";
 import type { SavedKeys } from "../../src/engine/backup/keys/saved-keys.ts";
-import { stageCommands } from "../../src/engine/backup/keys/send-keys.ts";
+import { importSteps, rollbackSteps } from "../../src/engine/backup/keys/send-keys.ts";
 import { fromUtf8, joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { largeListRead } from "../../src/engine/kv/api/list.ts";
@@ -13,6 +13,7 @@ import { changesOfVersion } from "../../src/engine/kv/api/watch.ts";
 import { type KvCommand, kvRequestOf } from "../../src/engine/kv/commands.ts";
 import { leasedKeys } from "../../src/engine/kv/removal.ts";
 import { revisionJumpOps } from "../../src/engine/kv/schema.ts";
+import { isRollingBack } from "../../src/engine/kv/staged.ts";
 import { currentKeyState } from "../../src/engine/kv/stored.ts";
 import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
@@ -20,7 +21,15 @@ import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { Bench, leasesOf, listed, plainPut, put, remove, resultOf } from "./etcd/bench.ts";
 import { runRestoreSeeds } from "./etcd/restore-seeds.ts";
-import { backupRowsOf, keysInBackup, keysInSnapshot, snapshotOf } from "./etcd/saving.ts";
+import {
+  backupRowsOf,
+  commandsOf,
+  keysInBackup,
+  keysInSnapshot,
+  livePagesIn,
+  replacingKeys,
+  snapshotOf,
+} from "./etcd/saving.ts";
 
 onlyComputes();
 
@@ -34,10 +43,10 @@ const linesOf = (keys: Keys): string[] =>
   sorted(keys).map(([name, key]) => `${name}=${key.value} ${key.create} ${key.mod} ${key.version}`);
 
 class Run {
-  bench = new Bench();
+  bench = replacingKeys(new Bench());
   keys: Keys = new Map();
-  /** How often a key was written before it was moved, and how many restores have switched. */
-  readonly counts = { unmoved: 0, switched: 0 };
+  /** How often a key was written before it was moved, how many imports and rollbacks have switched, and how many keys those took back from later writers. */
+  readonly counts = { unmoved: 0, switched: 0, rolledBack: 0, overruled: 0 };
   private readonly random: ReturnType<typeof prng>;
   private readonly saved: Saved[] = [];
   /** What a watcher of /kv/ makes of the changes. */
@@ -147,19 +156,29 @@ class Run {
     const to = from === "" || nextChance(random, 0.7) ? from : pickRandom(random, PREFIXES);
     const [id, saved] = [BigInt(1e6 + this.bench.version), await source.read(from)];
     const wanted = [...source.keys].filter(([name]) => name.startsWith(from));
-    const stages = [...stageCommands({ saved, target: utf8(to) }, id)].flatMap((stage) => [
-      { ...stage, entries: [] },
-      ...Iterator.from(stage.entries)
-        .chunks(25)
-        .map((entries) => ({ ...stage, entries })),
-    ]);
-    const begin = { id, prefix: utf8(to), sourceRevision: saved.revision, isCopy: from !== to };
+    const restore = { saved, target: utf8(to) };
+    const isRollback = nextChance(random, 0.6);
+    const steps = isRollback
+      ? rollbackSteps(restore, livePagesIn(this.bench, to))
+      : importSteps(restore);
+    const commands = (await commandsOf(steps, id)).flatMap((command) =>
+      command.kind === "restore-stage" && !isRollback
+        ? [[], ...Iterator.from(command.entries).chunks(25)].map((entries) => ({
+            ...command,
+            entries,
+          }))
+        : [command],
+    );
+    if (isRollback) {
+      const comparedAt = this.bench.source.state.revision;
+      const values = wanted
+        .filter(([, { lease }]) => lease === 0n)
+        .map(([name, { value }]) => [to + name.slice(from.length), value] as const);
+      this.restoring = { commands, apply: () => this.rollBack(to, new Map(values), comparedAt) };
+      return;
+    }
     this.restoring = {
-      commands: [
-        { kind: "restore-begin", ...begin },
-        ...stages,
-        { kind: "restore-switch", id, keyCount: wanted.length },
-      ],
+      commands,
       apply: () => {
         for (const name of this.keys.keys()) if (name.startsWith(to)) this.keys.delete(name);
         for (const [old, key] of wanted) {
@@ -173,6 +192,22 @@ class Run {
         this.counts.switched++;
       },
     };
+  }
+
+  private rollBack(prefix: string, wanted: Map<string, string>, comparedAt: number): void {
+    const { keys } = this;
+    const mod = this.bench.source.state.revision;
+    for (const name of new Set([...keys.keys(), ...wanted.keys()])) {
+      const [old, value] = [keys.get(name), wanted.get(name)];
+      if (!name.startsWith(prefix) || (old?.lease ?? 0n) !== 0n) continue;
+      const isLater = (old?.mod ?? 0) > comparedAt;
+      this.counts.overruled += Number(isLater);
+      const version = (old?.version ?? 0) + 1;
+      if (value === undefined) keys.delete(name);
+      else if (old?.value !== value || isLater)
+        keys.set(name, { value, create: old?.create ?? mod, mod, version, lease: 0n });
+    }
+    this.counts.rolledBack++;
   }
 
   /** Sends the next command of the restore. Its answer may be lost, so that it is sent again. */
@@ -190,7 +225,7 @@ class Run {
   /** Goes on in a new cluster that is restored from a backup of this one. */
   private restoreCluster(): void {
     const { bench } = this;
-    const copy = new Bench();
+    const copy = replacingKeys(new Bench());
     for (const row of backupRowsOf(bench)) addToOverlay(copy.layer, row.wroteAt ?? 0, [row]);
     copy.version = bench.version + 1;
     const jump = revisionJumpOps(copy.view, { version: copy.version, isFromClock: false });
@@ -218,6 +253,20 @@ class Run {
     this.check();
   }
 
+  /** Lists all keys on /kv/, page by page. */
+  private pagesAt(revision: number | undefined, limit: number): Record<string, string>[] {
+    const rows: Record<string, string>[] = [];
+    for (let count = limit; count === limit;) {
+      const after = rows.length === 0 ? null : utf8(rows.at(-1)!["key"]);
+      const ask = { prefix: utf8(""), after, limit, revision };
+      const page = [...largeListRead.run(this.bench.freeze(largeListRead.spansOf!(ask)), ask)];
+      const lines = fromUtf8(joinBytes(page.filter((part) => part !== undefined))).split("\n");
+      rows.push(...lines.slice(0, -1).map((line) => JSON.parse(line)));
+      count = lines.length - 1;
+    }
+    return rows;
+  }
+
   private check(): void {
     const { bench, keys, past } = this;
     const { source } = bench;
@@ -226,16 +275,19 @@ class Run {
     for (const revision of [source.state.revision, pickRandom(this.random, readable)])
       expect(listed(bench, revision)).toEqual(past.get(revision)!);
     const pairs = sorted(keys).map(([name, { value, lease }]) => `${name} ${value} ${lease}`);
-    const ask = { prefix: utf8(""), after: null, limit: 1_000 };
-    const page = [...largeListRead.run(bench.freeze(largeListRead.spansOf!(ask)), ask)];
-    const rows = fromUtf8(joinBytes(page.filter((part) => part !== undefined))).split("\n");
-    const read = rows.slice(0, -1).map((line) => JSON.parse(line));
+    const read = this.pagesAt(undefined, 1_000);
     expect(read.map(({ key, value, lease = 0 }) => `${key} ${value} ${lease}`)).toEqual(pairs);
-    expect([...this.watched].sort().join()).toBe(
-      Array.from(keys, ([name, { value }]) => [name, value])
-        .sort()
-        .join(),
+    const revision = pickRandom(this.random, readable);
+    expect(this.pagesAt(revision, 30).map(({ key, value }) => `${key}=${value}`)).toEqual(
+      past.get(revision)!.map((line) => line.split(" ")[0]),
     );
+    // A watch of /kv/ hears of a rollback's keys as they are moved.
+    if (!isRollingBack(source.state))
+      expect([...this.watched].sort().join()).toBe(
+        Array.from(keys, ([name, { value }]) => [name, value])
+          .sort()
+          .join(),
+      );
     const attached = leasesOf(bench, "").flatMap((id) =>
       Array.from(leasedKeys(source, id), (key) => `${fromUtf8(key)} ${id}`),
     );
@@ -273,7 +325,7 @@ class Run {
 }
 
 test("every reader sees the keys from before a restore or from after it", async () => {
-  let [unmoved, switched] = [0, 0];
+  const counts = { unmoved: 0, switched: 0, rolledBack: 0, overruled: 0 };
   const seedCount = Number(process.env["RESTORE_SEEDS"] ?? 18);
   for (let seed = 1; seed <= seedCount; seed++) {
     const run = new Run(seed);
@@ -283,10 +335,9 @@ test("every reader sees the keys from before a restore or from after it", async 
     } catch (cause) {
       throw new Error(`seed ${seed}: ${cause}`, { cause });
     }
-    unmoved += run.counts.unmoved;
-    switched += run.counts.switched;
+    for (const [name, count] of Object.entries(run.counts)) counts[name] += count;
   }
-  expect(Math.min(unmoved, switched)).toBeGreaterThan(seedCount);
+  expect(Math.min(...Object.values(counts))).toBeGreaterThan(seedCount);
 }, 600_000);
 
 test("no node shows a mix of two restores, through simulated faults", () => {

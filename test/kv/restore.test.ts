@@ -1,4 +1,4 @@
-/** The rules of a restore of keys, on rows in memory. */
+/** The rules of an import of keys, and of the end of one that 0.10.0 has begun, on rows in memory. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -26,12 +26,13 @@ import {
   beginRestore,
   finishRestore,
   insist,
+  replacingKeys,
   savedEntry,
   stageEntries,
   switchTo,
 } from "./etcd/saving.ts";
 
-const ready = (): Bench => new Bench().upgraded().finalized();
+const ready = (): Bench => replacingKeys(new Bench().upgraded().finalized());
 const faultOf = (bench: Bench, command: KvCommand): string | undefined =>
   (insist(bench, command) as { fault?: string }).fault;
 const switchOf = (id: bigint, keyCount: number): KvCommand => ({
@@ -239,7 +240,7 @@ test("the history before the switch cannot erase a restored value", () => {
 
 test("the switch ends every watch, also one that is up to date or on other keys", async () => {
   const node = new Node();
-  switchTo(node.bench.finalized(), "other/", savedEntry("other/1"));
+  switchTo(replacingKeys(node.bench).finalized(), "other/", savedEntry("other/1"));
   finishRestore(node.bench);
   const { got, ask } = node.stream("watch", ADMIN);
   await ask({ create_request: prefix("a/") }, { create_request: prefix("b/") });
@@ -271,12 +272,23 @@ test("a watch of /kv/ from before the switch must list again", () => {
   expect(from(bench.version)().changes).toEqual([]);
 });
 
-test("only the administrator gets a snapshot", async () => {
+test("an import is refused if the store has a key at its beginning, or at its switch", () => {
+  const bench = new Bench().upgraded().finalized();
+  for (const command of [beginRestore(1n, "a/"), stageEntries(1n, [savedEntry("a/1")]), put("b")])
+    bench.run(command);
+  expect([faultOf(bench, switchOf(1n, 1)), faultOf(bench, beginRestore(2n, "a/"))]).toEqual([
+    "not-empty",
+    "not-empty",
+  ]);
+  expect(listed(bench)).toEqual(["b= 2 2 1"]);
+});
+
+test("a token that may not read every key gets no snapshot", async () => {
   expect(await new Node().call("snapshot", {}, SHOP)).toMatchObject({ code: 7 });
 });
 
 test("the rows of a restore are written and read as they were first released", () => {
-  const bench = new Bench();
+  const bench = replacingKeys(new Bench());
   bench.version = 10;
   bench.propose(plainPut("a/old", "0"));
   switchTo(bench.upgraded().finalized(), "a/", savedEntry("a/1"));

@@ -2,9 +2,10 @@
  * `cairn kv import --from-etcd` (docs/store.md). It is loaded only when it is used, with the protobuf library.
  */
 import { createSecureContext } from "node:tls";
+import { etcdSteps } from "../../engine/backup/keys/etcd-keys.ts";
+import { restoreSender, sendKeys } from "../../engine/backup/keys/send-keys.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { importEtcd } from "../../engine/client/etcd-import.ts";
 import { EtcdSource } from "../../engine/client/etcd-source.ts";
 import { CONFIG_LIMIT, readText } from "../../engine/os/read-whole.ts";
 import type { Context } from "../cli/spec.ts";
@@ -59,7 +60,10 @@ export async function importFromEtcd(
   const url = urlOf(text, Object.keys(tls).length > 0);
   const cluster = await resolveCluster(ctx.cluster);
   using source = new EtcdSource({ url, tls, timeoutMs });
-  const done = await importEtcd(source, cluster, timeoutMs);
+  const tally = { imported: 0, leases: 0, expired: 0, sourceRevision: 0 };
+  const send = restoreSender(cluster, timeoutMs);
+  const revision = await sendKeys(etcdSteps(source, tally), send, () => {});
+  const done = { ...tally, revision };
   ctx.logLine(
     `copied revision ${done.sourceRevision} with ${done.leases} leases; the store is at revision ${done.revision}`,
   );

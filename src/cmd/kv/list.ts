@@ -68,12 +68,12 @@ const PAGE_COUNT = 1_024;
 const LIMIT_MAX = 1_000_000_000;
 
 const WATCH_NOTICE =
-  "To miss no change, pass the version from --read-version to `kv watch --from`. After a scan of several pages, the watch may repeat some changes.";
+  "To miss no change, pass the version from --read-version to `kv watch --from`.";
 
 export const kvList = command({
   name: "kv list",
   summary: "List keys with their versions and values, in key order",
-  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_NOTICE}`,
+  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer. All pages are of one revision.\n${WATCH_NOTICE}`,
   args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
   options: [
     {
@@ -117,21 +117,22 @@ export async function listKeys(
   const only = listing.count ? "&only=count" : listing["keys-only"] ? "&only=keys" : "";
   let behind = after === undefined ? "" : `&after=${encodeKey(parseEscapedKey(after))}`;
   let headers: Record<string, string> = {};
-  let mustPrintVersion = listing["read-version"] === true;
+  /** Once the first page is read, this makes the others of its revision. */
+  let pinned: string | null = null;
   let count = 0;
   for (;;) {
     const left = limit > LIMIT_MAX ? "" : `&limit=${limit - count}`;
-    const path = `?${query}${only}${behind}${left}`;
+    const path = `?${query}${only}${behind}${left}${pinned ?? ""}`;
     const cluster = await resolveCluster(ctx.cluster);
     const { body, hasMore, header } = await requestKv(
       cluster,
       { method: "GET", path, headers },
       ctx.timeoutMs,
     );
-    if (mustPrintVersion) {
-      mustPrintVersion = false;
-      const readVersion = header("x-cairn-read-version");
-      await ctx.answer({ readVersion }, String(readVersion));
+    if (pinned === null) {
+      const [readVersion, revision] = ["x-cairn-read-version", "x-cairn-revision"].map(header);
+      pinned = revision === null ? "" : `&revision=${revision}`;
+      if (listing["read-version"]) await ctx.answer({ readVersion }, String(readVersion));
       // With --local, the next page may come from a node that lags.
       headers = { "x-cairn-min-version": String(readVersion) };
     }

@@ -181,7 +181,7 @@ export const kvImport = command({
   name: "kv import",
   summary:
     "Write the keys that `kv export` or `kv list --json` printed, or copy an etcd or its snapshot",
-  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. A line with a lease is left out, since its key would never expire. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n--from-snapshot replaces all keys, or those of a prefix, by the keys of a file that \`etcdctl snapshot save\` wrote. It first shows what will change. Clients see the old keys or the new ones, and never a mix.`,
+  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. A line with a lease is left out, since its key would never expire. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n--from-snapshot replaces the keys of the store, or of a prefix, by those of a file that \`etcdctl snapshot save\` wrote. Keys with a lease stay. It first shows what will change. Clients see the old keys or the new ones, and never a mix.`,
   args: [
     {
       name: "file",
@@ -244,10 +244,6 @@ export const kvImport = command({
     "SNAPSHOT_DAMAGED",
     "NEEDS_ANSWER",
   ],
-  hints: {
-    KV_CONDITION:
-      "`cairn kv list` shows what the store has; move or delete those keys, or import into a new cluster",
-  },
   examples: [
     "cairn kv import users.jsonl",
     "cairn kv import --from-snapshot etcd.db --prefix /registry/",

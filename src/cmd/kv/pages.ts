@@ -1,11 +1,11 @@
 /**
  * Reads a range of keys through etcd's API, in pages that are all of one revision.
  */
+import type { LivePage } from "../../engine/backup/keys/saved-keys.ts";
 import { concatBytes } from "../../engine/base/bytes.ts";
 import type { JsonFields } from "../../engine/calls/http-answer.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { isRequestTooLarge, listIn, requestEtcd, revisionOf } from "../../engine/client/etcd.ts";
-import type { KeyValuePair } from "../../engine/client/store-rows.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
 
 const PAGE_COUNT = 10_000;
@@ -46,12 +46,18 @@ export async function* pagesOf(
   }
 }
 
-/** Yields the keys of a prefix with their values, a page at a time. */
-export async function* pairsUnder(
+/** Yields the keys of a prefix with their values. There is at least one page. */
+export async function* livePagesOf(
   cluster: ClientCluster,
   prefix: Uint8Array,
   timeoutMs: number,
-): AsyncGenerator<KeyValuePair[]> {
-  for await (const { rows } of pagesOf(cluster, prefixBounds(prefix), timeoutMs))
-    yield rows.map(({ key, value }) => ({ key: bytesIn(key), value: bytesIn(value) }));
+): AsyncGenerator<LivePage> {
+  for await (const { rows, revision } of pagesOf(cluster, prefixBounds(prefix), timeoutMs)) {
+    const keys = rows.map(({ key, value, lease }) => ({
+      key: bytesIn(key),
+      value: bytesIn(value),
+      isLeased: lease !== undefined,
+    }));
+    yield { keys, revision };
+  }
 }

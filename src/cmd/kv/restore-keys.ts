@@ -3,21 +3,35 @@
  * plan, the question and the result. It is loaded only when it is used, with the protobuf library.
  */
 
-import { type KeysPlan, planKeys, type SavedKeys } from "../../engine/backup/keys/saved-keys.ts";
-import { newRestoreId, restoreSender, sendKeys } from "../../engine/backup/keys/send-keys.ts";
+import { mustHaveRoom } from "../../engine/backup/keys/room.ts";
+import {
+  isImport,
+  type KeysPlan,
+  planImport,
+  planRollback,
+  type SavedKeys,
+} from "../../engine/backup/keys/saved-keys.ts";
+import {
+  importSteps,
+  restoreSender,
+  rollbackSteps,
+  sendKeys,
+} from "../../engine/backup/keys/send-keys.ts";
 import { openSnapshotFile, readSnapshotKeys } from "../../engine/backup/keys/snapshot-keys.ts";
 import type { ReportBytes } from "../../engine/backup/progress.ts";
 import { lenientText } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine, pluralized } from "../../engine/base/text.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import { listIn, requestEtcd, revisionOf } from "../../engine/client/etcd.ts";
 import { argumentBytes } from "../../engine/client/kv.ts";
 import { keyText } from "../../engine/kv/api/line.ts";
 import { KV_KEY_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { runInterruptible } from "../backup/options.ts";
 import { createBackupProgress } from "../backup/progress.ts";
 import type { Context } from "../cli/spec.ts";
-import { pairsUnder } from "./pages.ts";
+import { livePagesOf, prefixBounds } from "./pages.ts";
 
 type KeysContext = Pick<
   Context,
@@ -59,7 +73,11 @@ const emptyPrefix = (option: string): EngineError =>
 const underText = (prefix: string): string =>
   prefix === "" ? "" : ` under ${JSON.stringify(prefix)}`;
 
-function planText(plan: KeysPlan, { prefix, as = prefix, source }: KeysRequest): string {
+function planText(
+  plan: KeysPlan,
+  { prefix, as = prefix, source }: KeysRequest,
+  keepsRevisions: boolean,
+): string {
   const lines = (["added", "changed", "deleted"] as const).flatMap((fate) => {
     const { count, examples } = plan[fate];
     const rest = count > examples.length ? [`and ${count - examples.length} more`] : [];
@@ -69,10 +87,13 @@ function planText(plan: KeysPlan, { prefix, as = prefix, source }: KeysRequest):
   const liveKeys = [plan.changed, plan.deleted, plan.unchanged].flatMap(({ examples }) => examples);
   const hasKubernetes = liveKeys.some((key) => lenientText(key).startsWith(KUBERNETES_PREFIX));
   return [
-    `This replaces all keys${underText(as)} by those${as === prefix ? "" : underText(prefix)} of ${source}:`,
+    `This replaces the keys${underText(as)} by those${as === prefix ? "" : underText(prefix)} of ${source}:`,
     ...lines,
     `  ${plan.unchanged.count} with the same value`,
-    "Whatever is written there until then is replaced too. Every watcher of the store must list again.",
+    ...(plan.leased.count > 0 ? [`  ${plan.leased.count} with a lease, which stay`] : []),
+    keepsRevisions
+      ? "The store is empty, so the keys keep their revisions and leases."
+      : "Whatever is written there until then is replaced too. Saved keys with a lease do not return.",
     ...(hasKubernetes ? [KUBERNETES_ADVICE] : []),
   ].join("\n");
 }
@@ -95,14 +116,23 @@ export async function restoreKeys(
           ? "the store is left as it is"
           : "a prefix is the literal beginning of keys, without a star; `cairn kv delete --prefix PREFIX` empties one",
     });
-  const send = restoreSender(cluster, ctx.timeoutMs);
-  // This drops nothing. A cluster that cannot restore refuses it, before the operator is asked.
-  await send({ kind: "restore-drop", id: newRestoreId() });
+  const { timeoutMs } = ctx;
+  const options = { timeoutMs, mayRepeat: true };
+  const anyKey = { ...prefixBounds(new Uint8Array(0)), keys_only: true, limit: 1 };
+  const found = await requestEtcd(cluster, "kv/range", anyKey, options);
+  const keepsRevisions = isImport(saved, listIn(found, "kvs").length, revisionOf(found));
   const restore = { saved, target };
-  const live = pairsUnder(cluster, target, ctx.timeoutMs);
-  const plan = await planKeys(restore, live, progress("comparing"));
-  if (!(await ctx.confirm(planText(plan, request)))) return;
-  const revision = await sendKeys(restore, send, progress("sending"));
+  const live = () => livePagesOf(cluster, target, timeoutMs);
+  const plan = keepsRevisions
+    ? planImport(restore, progress("comparing"))
+    : await planRollback(restore, live(), progress("comparing"));
+  const { dbSizeInUse = 0 } = await requestEtcd(cluster, "maintenance/status", {}, options);
+  const { nodes } = await requestCluster(cluster, "GET /overview", timeoutMs);
+  mustHaveRoom(plan.rowBytes, Number(dbSizeInUse), nodes);
+  if (!(await ctx.confirm(planText(plan, request, keepsRevisions)))) return;
+  // The keys are compared anew, since the question may have waited for longer than the history lasts.
+  const steps = keepsRevisions ? importSteps(restore) : rollbackSteps(restore, live());
+  const revision = await sendKeys(steps, restoreSender(cluster, timeoutMs), progress("sending"));
   const { added, changed, deleted, unchanged } = plan;
   const restored = added.count + changed.count + unchanged.count;
   const counts = { restored, added: added.count, changed: changed.count, deleted: deleted.count };

@@ -5,7 +5,7 @@ import { EngineError } from "../base/errors.ts";
 import { isObject } from "../base/shape.ts";
 import { type HttpAnswer, type HttpRequest, splitTarget } from "../http/types.ts";
 import { KV_PATH } from "../kv/api/routes.ts";
-import { restoreFieldsOf } from "../kv/etcd/import-route.ts";
+import { restoreFieldsOf } from "../kv/etcd/restore-routes.ts";
 import type { KvCaller } from "../kv/tokens.ts";
 import { serviceOfRoute } from "../requests/access-lines.ts";
 import {
@@ -21,7 +21,7 @@ import type { AdminRouteName, BodyOf } from "./table.ts";
 const KINDS: Readonly<Partial<Record<AdminRouteName, LineKind | null>>> = {
   "PUT /kv/*": "write",
   "DELETE /kv/*": "delete",
-  "POST /store/import": "write",
+  "POST /store/record": "write",
   "PUT /volumes/:name/data": "write",
   "POST /volumes/:name/verify": "write",
   "ANY /v3/*": null,
@@ -57,7 +57,8 @@ export async function withLine(
     route === "POST /store/restore"
       ? restoreFieldsOf((body as BodyOf<typeof route>).command)
       : body;
-  if (kind === null || named === null) return handle();
+  const isRead = route === "POST /store/record" && !("value" in body);
+  if (kind === null || named === null || isRead) return handle();
   const startMs = sink.monotonicMs();
   const add = (status: number, error?: EngineError): void => {
     // The port itself reports whom it turns away.

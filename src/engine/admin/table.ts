@@ -122,12 +122,12 @@ export const ROUTES = {
     body: { name: text, finish: someFlag },
     answer: { name: text, token: orNull(text) },
   },
-  // `command` is an encoded command of kv/import.ts, in base64.
-  "POST /store/import": {
-    body: { command: text },
-    bodyLimit: bodyUpTo(5 * MIB),
-    answer: { revision: uint, more: flag },
+  "POST /store/record": {
+    body: { name: text, value: optional(text) },
+    bodyLimit: bodyUpTo(2 * MIB),
+    answer: { value: orNull(text) },
   },
+  // `command` is an encoded command of kv/restore.ts, in base64.
   "POST /store/restore": {
     body: { command: text },
     bodyLimit: bodyUpTo(5 * MIB),

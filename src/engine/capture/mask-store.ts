@@ -21,6 +21,7 @@ import {
   rowKeys,
 } from "../kv/schema.ts";
 import { keySpan } from "../kv/spans.ts";
+import { isRollingBack } from "../kv/staged.ts";
 import { putAccepted, readAccepted } from "../paxos/records.ts";
 import { changedKeysOf } from "../paxos/services/services.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
@@ -224,9 +225,10 @@ function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {
 function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
   const state = kvStateOf({ get: () => ({ value, version: 0 }) });
   if (state === null) return null;
-  const removal = state.removal && {
-    ...state.removal,
-    spans: state.removal.spans.map(({ key }) => keySpan(mask.name(key))),
+  const deleting = isRollingBack(state) ? null : state.removal;
+  const removal = deleting && {
+    ...deleting,
+    spans: deleting.spans.map(({ key }) => keySpan(mask.name(key))),
     from: NO_BYTES,
   };
   return putValueOf(putState({ ...state, removal, restore: null }));

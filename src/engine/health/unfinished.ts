@@ -82,7 +82,7 @@ export function unfinishedProblems({
     node: null,
     text: `the store has ${pluralized(imports.length, "unfinished import")}, so keys may be missing`,
     gist: "an import is unfinished",
-    fix: "if it has stopped, run the same `cairn kv import` again, from etcd after `cairn kv delete --prefix ''`; or accept the keys as they are with `cairn kv import --abandon`",
+    fix: "if it has stopped, run the same `cairn kv import` again, or accept the keys as they are with `cairn kv import --abandon`",
   };
   return {
     kv: imports.length === 0 ? [] : [ofImports],

@@ -3,6 +3,7 @@
  * `kv.command` and `kv.done`. Their meaning is etcd's (docs/store.md).
  */
 import {
+  addedField,
   bytes,
   type Field,
   flag,
@@ -21,6 +22,7 @@ import {
   ETCD_VALUE_BYTES_MAX,
   KV_COMMAND_BYTES_MAX,
   KV_KEY_BYTES_MAX,
+  KV_VALUE_BYTES_MAX,
 } from "../wire/paxos-messages.ts";
 import {
   i64,
@@ -37,7 +39,7 @@ const TXN_OPS_MAX = ETCD_LIMITS_MAX.txnOpsMax;
 /** The maximum number of leases that one command renews. */
 export const RENEWALS_MAX = 1_000;
 
-/** The maximum number of keys that one command imports. */
+/** The maximum number of keys that one command stages. */
 export const IMPORT_COUNT_MAX = 500;
 
 const FAULTS = [
@@ -61,6 +63,8 @@ const FAULTS = [
   "bad-import",
   "restore-lost",
   "no-room",
+  "restore-compacted",
+  "values-too-large",
 ] as const;
 export type KvFaultCode = (typeof FAULTS)[number];
 
@@ -157,6 +161,9 @@ const operations = messages(operationTable);
 const savedLeaseFields = { id: i64, ttlSeconds: u53, owner: tokenName, isOfKey: flag };
 export type SavedLease = Infer<typeof savedLeaseFields>;
 
+export const RECORD_NAME_BYTES_MAX = 256;
+const recordValue = nullable(bytes(KV_VALUE_BYTES_MAX));
+
 const node = text(32);
 export const kvCommandCodec = messages({
   ...operationTable,
@@ -181,21 +188,20 @@ export const kvCommandCodec = messages({
   finish: [16, { revision: u53 }],
   /** Gives a token a second secret. A null hash revokes the old secret. */
   "rotate-token": [17, { name: tokenName, hash: tokenFields.hash }],
-  /** Starts an import: raises an empty store's revision above `revision`, the source store's revision. */
-  "begin-import": [18, { revision: u53 }],
-  /** Imports a batch of keys and leases. `since` is the revision that `begin-import` returned. */
-  import: [
-    19,
-    {
-      since: u53,
-      leases: list(struct({ id: i64, ttlSeconds: u53 }), IMPORT_COUNT_MAX),
-      entries: list(struct(entryFields), IMPORT_COUNT_MAX),
-    },
-  ],
   /** Asks the leader to retain the compacted events from `revision` on, which a watch is still reading. */
   keep: [20, { revision: u53 }],
-  /** The commands of a restore (restore.ts), which need format 9 of the cluster. */
-  "restore-begin": [21, { id: i64, prefix: key, sourceRevision: u53, isCopy: flag }],
+  /** The commands of an import or a rollback (restore.ts). */
+  "restore-begin": [
+    21,
+    {
+      id: i64,
+      prefix: key,
+      sourceRevision: u53,
+      isCopy: flag,
+      /** For a rollback, the revision at which its client has compared the keys. */
+      comparedAt: addedField(1, u53),
+    },
+  ],
   "restore-stage": [
     22,
     {
@@ -207,6 +213,8 @@ export const kvCommandCodec = messages({
   "restore-switch": [23, { id: i64, keyCount: u53 }],
   "restore-drop": [24, { id: i64 }],
   "restore-step": [25, {}],
+  /** Writes one of Cairn's own records, or without a value reads it. */
+  record: [26, { name: text(RECORD_NAME_BYTES_MAX), value: recordValue }],
 });
 export type KvCommand = MessageOf<typeof kvCommandCodec>;
 
@@ -260,6 +268,8 @@ export const kvResultCodec = messages({
   renewed: [8, { revision: u53, ttlsSeconds: list(u53, RENEWALS_MAX) }],
   /** The number of keys that a finished bulk delete removed from each key range. */
   removed: [10, { revision: u53, counts: list(u53, NESTED_OPS_MAX) }],
+  /** The record that was read, or null if there is none. */
+  record: [11, { revision: u53, value: recordValue }],
 });
 export type KvResult = MessageOf<typeof kvResultCodec>;
 
@@ -267,7 +277,7 @@ export type KvResult = MessageOf<typeof kvResultCodec>;
 export const mayGrowStore = (command: KvCommand): boolean =>
   command.kind === "txn"
     ? command.success.some(mayGrowStore) || command.failure.some(mayGrowStore)
-    : ["put", "put-for", "grant", "import", "restore-stage"].includes(command.kind);
+    : ["put", "put-for", "grant", "record", "restore-stage"].includes(command.kind);
 
 /** Whether a command is idempotent, so that it may be resent while its outcome is unknown. */
 export const isIdempotent = (command: KvCommand): boolean =>

@@ -13,6 +13,7 @@ import { RowBlock } from "../store/row-block.ts";
 import { scanStep } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { type KvState, kvStateIfAny, NO_BYTES, putState, rowKeys } from "./schema.ts";
+import { isRollingBack, startsWith } from "./staged.ts";
 import { currentKeyState, type KvView, kvViewOf } from "./stored.ts";
 
 export const KV_ROWS = rowsUnder(utf8("kv/"));
@@ -39,12 +40,18 @@ export function* kvBackupRows(stored: StoreSnapshot): Generator<Op[]> {
     yield [{ op: "put", key: OLDEST_HISTORY, value, wroteAt: newest.version }];
   }
   const state = kvStateIfAny(view);
-  const source = state && kvViewOf(view, state);
+  // The move of a rollback goes on in the restored cluster, and needs the keys that it replaces.
+  const source =
+    state &&
+    kvViewOf(view, isRollingBack(state) ? { ...state, removal: null, restore: null } : state);
   const block = new RowBlock();
   for (let from: Uint8Array | null = KV_ROWS.from; from !== null;) {
     from = scanStep(stored, block, { from, to: KV_ROWS.end }, () => {});
     yield decodeBatch(block.encode())
-      .batch.filter(({ key }) => isCurrent(source, key))
+      .batch.filter(({ key }) =>
+        // A restore that has switched goes on in the restored cluster, and any other is left out.
+        startsWith(key, rowKeys.staged) ? state?.restore?.switched != null : isCurrent(source, key),
+      )
       .map((row) =>
         state !== null && equalBytes(row.key, rowKeys.state) ? { ...row, ...settled(state) } : row,
       );
@@ -56,8 +63,6 @@ function isCurrent(source: KvView | null, row: Uint8Array): boolean {
   const isUnder = (prefix: Uint8Array): boolean => prefix.every((byte, at) => row[at] === byte);
   if (HISTORY.some(isUnder)) return false;
   if (source === null) return true;
-  // A restore that has switched goes on in the restored cluster, and any other is left out.
-  if (isUnder(rowKeys.staged)) return source.state.restore?.switched != null;
   const headAt = (keyAt: number) => currentKeyState(source, row.subarray(keyAt));
   if (isUnder(rowKeys.values)) {
     const { length } = rowKeys.values;
@@ -73,13 +78,14 @@ function isCurrent(source: KvView | null, row: Uint8Array): boolean {
 
 function settled(state: KvState): Op {
   const { revision, removal, leaseCount } = state;
+  const rollback = isRollingBack(state) ? removal : null;
   return putState({
     ...state,
     compacted: revision,
-    swept: revision,
+    swept: rollback?.revision ?? revision,
     historyBytes: 0,
     leaseCount: leaseCount - Number(removal !== null && removal.lease !== 0n),
-    removal: null,
+    removal: rollback,
     restore: state.restore?.switched == null ? null : state.restore,
   });
 }

@@ -11,6 +11,7 @@ import type { LeaderTerm } from "../paxos/services/services.ts";
 import { overlaid, type View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { KvFault } from "./commands.ts";
+import type { KeyState } from "./heads.ts";
 import { WorkBudget } from "./range.ts";
 import {
   type BulkDelete,
@@ -31,14 +32,8 @@ import {
   valueKey,
 } from "./schema.ts";
 import { type KeySpan, spanContains } from "./spans.ts";
-import { isUnmoved, restoredView, stagedKey } from "./staged.ts";
-import {
-  currentKeyState,
-  isBulkDeleted,
-  type KeyState,
-  type KvView,
-  replacedRowOps,
-} from "./stored.ts";
+import { isRollingBack, isUnmoved, restoredView, stagedKey } from "./staged.ts";
+import { currentKeyState, isBulkDeleted, type KvView, replacedRowOps } from "./stored.ts";
 
 /** Bytes that one request may read and write. Its batch is stored as one value, of at most 4 MiB. */
 export const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
@@ -57,9 +52,14 @@ const CHANGE_BYTES = 200;
 /** Roughly what the rows of one change take in the history, without its key and old value. */
 const HISTORY_BYTES = 160;
 
-/** An upper bound on the bytes that deleting a key adds to a batch. */
+type Value = Uint8Array | null | undefined;
+
+/** An upper bound on the bytes that a change adds to a batch. `inHead` is an old value that has no row of its own. */
+export const changeCostBytes = (key: Uint8Array, inHead: Value, value: Value): number =>
+  KEY_COPY_COUNT * key.length + CHANGE_BYTES + (inHead?.length ?? 0) + (value?.length ?? 0);
+
 export const deleteCostBytes = ({ key, value }: KeyState): number =>
-  KEY_COPY_COUNT * key.length + CHANGE_BYTES + (value?.length ?? 0);
+  changeCostBytes(key, value, null);
 
 /** Thrown to defer a command to the next proposal, because this one is full or already writes its key. */
 export const NEXT_PROPOSAL = Symbol("waits");
@@ -208,9 +208,10 @@ export class RevisionDraft {
   private own: Overlay | null = null;
   private removal: BulkDelete | null = null;
 
-  constructor(draft: ProposalDraft) {
+  /** An earlier `number` is that of a rollback, to whose event this adds a part. */
+  constructor(draft: ProposalDraft, number = draft.state.revision + 1) {
     this.draft = draft;
-    this.number = draft.state.revision + 1;
+    this.number = number;
   }
 
   /** The store's revision number, counting this request's changes so far. */
@@ -249,8 +250,12 @@ export class RevisionDraft {
   }
 
   private nameOf(key: Uint8Array): string {
+    const { draft } = this;
+    const { state } = draft;
+    const isLater = isRollingBack(state) && this.number > state.removal.revision;
+    if (isLater && draft.rows.get(stagedKey(replicatedKeys.kv(key))) !== null) draft.awaitMove();
     const name = toHex(key);
-    if (this.draft.written.has(name)) throw NEXT_PROPOSAL;
+    if (draft.written.has(name)) throw NEXT_PROPOSAL;
     if (this.changes.has(name)) throw new KvFault("duplicate-key");
     return name;
   }
@@ -261,10 +266,10 @@ export class RevisionDraft {
    */
   remove(keys: KeySpan | bigint): number {
     const { draft, number: revision } = this;
-    draft.awaitRemoval();
     // The move may itself wait for the room that this delete would free, so its client must split it.
     if (draft.state.restore?.switched != null && draft.term.isTight && typeof keys !== "bigint")
       throw new KvFault("too-wide");
+    draft.awaitRemoval();
     draft.awaitMove();
     if (draft.written.size > 0) throw NEXT_PROPOSAL;
     const first = { revision, partCount: 1, lease: 0n, spans: [], from: NO_BYTES, counts: [0] };

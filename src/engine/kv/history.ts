@@ -104,8 +104,9 @@ export function sweepHistory(draft: ProposalDraft, keepBytes: number): KvResult 
   let dueBelow = state.compacted;
   if (!draft.term.isTight)
     for (const revision of keptOf(draft).keys()) dueBelow = Math.min(dueBelow, revision);
-  // A restore ends every watch anyway, and writes wait until the history before it is gone.
-  dueBelow = Math.max(dueBelow, state.restore?.switched?.revision ?? 0);
+  // An import ends every watch anyway, and writes wait until the history before it is gone.
+  if (state.restore?.rollback === null)
+    dueBelow = Math.max(dueBelow, state.restore.switched?.revision ?? 0);
   for (const { key, value } of events) {
     const revision = eventKeyRevision(key);
     const isExcess = state.historyBytes > keepBytes && revision < heldFrom;

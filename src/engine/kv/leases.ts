@@ -15,6 +15,7 @@ import {
   NEXT_PROPOSAL,
   type ProposalDraft,
 } from "./draft.ts";
+import type { KeyState } from "./heads.ts";
 import {
   isStampedAtGrant,
   leaderLeasesOf,
@@ -28,7 +29,7 @@ import { leasedKeys } from "./removal.ts";
 import { type Lease, leaseIdIn, leaseRow, REQUEST_KEYS_MAX, rowKeys } from "./schema.ts";
 import { endOfSpan, isUnbounded, type KeySpan, spanContains } from "./spans.ts";
 import { isLeaseUnmoved, stagedKey } from "./staged.ts";
-import type { KeyState, KvView } from "./stored.ts";
+import type { KvView } from "./stored.ts";
 import { type KeyAccess, tokenOf } from "./tokens.ts";
 
 export const LEASE_COUNT_MAX = 1_000_000;

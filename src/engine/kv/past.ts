@@ -7,16 +7,10 @@ import { EngineError } from "../base/errors.ts";
 import { binarySearch } from "../base/search.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { prefixEnd } from "../store/keys.ts";
+import { decodeKeyState } from "./heads.ts";
 import { hasValueRow, type KvKeyChange, rowKeys } from "./schema.ts";
 import { type KeySpan, spanContains } from "./spans.ts";
-import {
-  decodeKeyState,
-  type EventSlice,
-  hasNextPart,
-  historyRowAt,
-  type KvView,
-  rowSpanOf,
-} from "./stored.ts";
+import { type EventSlice, hasNextPart, historyRowAt, type KvView, rowSpanOf } from "./stored.ts";
 
 /** The forward search's head start in rows, since it is the faster one for a recent revision. */
 const HEAD_START_ROWS = 256;
@@ -149,6 +143,10 @@ export type KeptChanges = KeySpan & {
   readonly upTo: number;
   readonly changes: readonly KvKeyChange[];
 };
+
+/** Returns what the pages of lists have found, in the memory of a worker thread. */
+export const keptChangesIn = (memory: Map<string, unknown>): Set<KeptChanges> =>
+  memory.getOrInsertComputed("kv.kept-changes", () => new Set()) as Set<KeptChanges>;
 
 /**
  * Like `changesToUndo`, for a page of a list. It starts from what an earlier page has left in `kept`, and

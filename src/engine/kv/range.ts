@@ -6,17 +6,11 @@ import { compareBytes } from "../base/bytes.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvRange, type RangeResult } from "./commands.ts";
+import { decodeKeyState, type KeyState } from "./heads.ts";
 import { changesForPage, changesToUndo, type KeptChanges, missingHistoryError } from "./past.ts";
 import { type KeyMeta, type KvKeyChange, NO_BYTES, valueKey } from "./schema.ts";
 import { type KeySpan, toHexSpan } from "./spans.ts";
-import {
-  decodeKeyState,
-  isBulkDeleted,
-  type KeyState,
-  type KvView,
-  rowSpanOf,
-  withValue,
-} from "./stored.ts";
+import { isBulkDeleted, type KvView, kvViewAt, rowSpanOf, withValue } from "./stored.ts";
 
 /** The limits for a range that must be sorted in memory. Values count only if it is sorted by value. */
 const SORTED_COUNT_MAX = 1_000_000;
@@ -95,13 +89,14 @@ export type FindOptions = {
 /** Finds the keys of a range, and pauses whenever `meter` is spent. Throws a KvFault. */
 export function* findRange(
   request: KvRange,
-  source: KvView,
+  newest: KvView,
   meter: WorkBudget,
   { known, applied = [], found = new RangeMatches(request), kept }: FindOptions = {},
 ): PausableRead<FoundRange> {
-  const { view, state } = source;
-  const { revision } = state;
+  const { revision } = newest.state;
   const at = request.revision === 0 ? revision : request.revision;
+  const source = kvViewAt(newest, at);
+  const { view, state } = source;
   if (at > revision) throw new KvFault("future-revision");
   if (at < state.compacted) throw new KvFault("compacted");
   const knownCount = known?.revision === at ? known.count : undefined;

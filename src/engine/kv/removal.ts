@@ -9,10 +9,12 @@ import { userKeyOf } from "../paxos/services/kv.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import { deleteCostBytes, OPS_PER_DELETE, type ProposalDraft, RevisionDraft } from "./draft.ts";
+import { decodeKeyState, type KeyState } from "./heads.ts";
 import { historyPinOf, pinHistory } from "./history.ts";
 import { type BulkDelete, eventPartRow, NO_BYTES, rowKeys } from "./schema.ts";
 import { type KeySpan, spanContains } from "./spans.ts";
-import { decodeKeyState, type KeyState, type KvView, rowSpanOf } from "./stored.ts";
+import { isRollingBack, stagedRows } from "./staged.ts";
+import { type KvView, rowSpanOf } from "./stored.ts";
 
 /** The key and byte limits for one step of a bulk delete. */
 const STEP_KEYS = 500;
@@ -41,10 +43,15 @@ export function* leasedKeys(
     yield key.slice(prefix.length);
 }
 
-/** Whether the bulk delete in progress may still report a deleted key within `span`. */
-export function isDeletePendingIn(source: KvView, span: KeySpan): boolean {
+/** Whether the bulk delete or the rollback in progress may still report a key within `span`. */
+export function isChangePendingIn(source: KvView, span: KeySpan): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
+  if (isRollingBack(source.state)) {
+    const { from, end } = rowSpanOf(span);
+    const [row] = stagedRows(source.view, from, end);
+    return row !== undefined;
+  }
   if (removal.lease === 0n)
     return removal.spans.some(
       (each) => spanContains(each, span.key) || spanContains(span, each.key),
@@ -94,25 +101,38 @@ export function stepBulkDelete(draft: ProposalDraft, roomBytes: number): void {
     bytes += deleteCostBytes(head);
     part.delete(head);
   }
-  const { revision, partCount, lease, spans } = removal;
+  const { revision, lease, spans } = removal;
   const isLast = next === null && spans.length <= 1;
   const counts = removal.counts.with(-1, (removal.counts.at(-1) ?? 0) + part.changes.size);
   const left =
     next === null
       ? { spans: spans.slice(1), from: NO_BYTES, counts: [...counts, 0] }
       : { spans, from: next, counts };
-  for (const op of part.ops) draft.ops.push(op);
-  const row = { bytes: part.historyBytes, changes: [...part.changes.values()], isLast };
-  draft.put(rowKeys.part(revision, partCount), eventPartRow.encode(row));
-  const endsLease = isLast && lease !== 0n;
-  if (endsLease) draft.delete(rowKeys.lease(lease));
+  addRemovalPart(draft, part, isLast ? null : { ...removal, ...left });
+  if (!isLast) return;
+  pinHistory(draft, revision, counts);
+  if (lease === 0n) return;
+  draft.delete(rowKeys.lease(lease));
+  draft.state = { ...draft.state, leaseCount: draft.state.leaseCount - 1 };
+}
+
+/** Writes a step's changes as the next part of the open event. `left` is what remains to do, or null. */
+export function addRemovalPart(
+  draft: ProposalDraft,
+  part: RevisionDraft,
+  left: BulkDelete | null,
+): void {
   const { state, term } = draft;
+  invariant(state.removal !== null, "kv: a part belongs to an open event");
+  const { revision, partCount } = state.removal;
+  for (const op of part.ops) draft.ops.push(op);
+  const changes = [...part.changes.values()];
+  const row = { bytes: part.historyBytes, changes, isLast: left === null };
+  draft.put(rowKeys.part(revision, partCount), eventPartRow.encode(row));
   draft.state = {
     ...state,
     compacted: term.isTight ? Math.max(state.compacted, revision) : state.compacted,
     historyBytes: state.historyBytes + part.historyBytes,
-    leaseCount: state.leaseCount - Number(endsLease),
-    removal: isLast ? null : { revision, partCount: partCount + 1, lease, ...left },
+    removal: left && { ...left, partCount: partCount + 1 },
   };
-  if (isLast) pinHistory(draft, revision, counts);
 }

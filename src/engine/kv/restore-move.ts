@@ -1,12 +1,14 @@
 /**
- * The steps that end a restore (docs/design/revisions.md). After a switch they move the staged rows to
- * their places, which changes nothing that a reader sees. After a drop they erase those rows.
+ * The steps that end an import (docs/design/revisions.md). After a switch they move the staged rows to
+ * their places, which changes nothing that a reader sees. After a drop they erase those rows, also
+ * the rows of a rollback. An import of 0.10.0 may still have keys to replace.
  */
 import type { Op } from "../base/effects.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { deadlineOf } from "./deadlines.ts";
 import type { ProposalDraft } from "./draft.ts";
+import { decodeKeyState } from "./heads.ts";
 import { sweepHistory } from "./history.ts";
 import { leaderLeasesOf, restartLease } from "./lease-clock.ts";
 import {
@@ -20,7 +22,7 @@ import {
   valueKey,
 } from "./schema.ts";
 import { type KeyedRow, pairedRows, STAGED_ROWS, stagedKey, stagedRows } from "./staged.ts";
-import { decodeKeyState, replacedRowOps } from "./stored.ts";
+import { replacedRowOps } from "./stored.ts";
 
 /** The limits of one step. A larger value is moved alone. */
 const STEP_KEYS = 1_000;
@@ -43,6 +45,9 @@ export function leaderRestoreOf({ term: { memory, monotonicMs } }: ProposalDraft
     memory.set("kv.restore", { heardMs: monotonicMs, lacksRoom: false } satisfies LeaderRestore);
   return memory.get("kv.restore") as LeaderRestore;
 }
+
+export const stepBytesMax = ({ term }: ProposalDraft, roomBytes: number): number =>
+  term.isTight ? Math.min(roomBytes, term.opsMax * TIGHT_OP_BYTES) : roomBytes;
 
 /** Runs one step, after the proposal's last command. The batch may grow by `roomBytes`. */
 export function stepRestore(draft: ProposalDraft, roomBytes: number): void {
@@ -89,7 +94,7 @@ function moveKeys(
   const { rows, term } = draft;
   const { switched, prefix } = restore;
   if (switched === null) return;
-  const bytesMax = term.isTight ? Math.min(roomBytes, term.opsMax * TIGHT_OP_BYTES) : roomBytes;
+  const bytesMax = stepBytesMax(draft, roomBytes);
   const [from, end] = [replicatedKeys.kv(switched.from), prefixEnd(replicatedKeys.kv(prefix))];
   const ops: Op[] = [];
   let [count, bytes] = [0, 0];

@@ -30,6 +30,8 @@ import { NESTED_OPS_MAX } from "./settings.ts";
 export const REVISIONS_FORMAT = 2;
 /** The newest format of the KV rows. The upgrade to it waits until the cluster is finalized. */
 export const KV_FORMAT = 3;
+/** The first format of the `cluster` service that allows rollbacks and records. */
+export const ROLLBACK_CLUSTER_FORMAT = 10;
 export const FORMAT_KEY = replicatedKeys.serviceFormat("kv");
 /** Keys that one request may compare, and before format 3 also read or change. */
 export const REQUEST_KEYS_MAX = 10_000;
@@ -92,8 +94,10 @@ export const rowKeys = {
   allLeased: leased(),
   /** The prefix of the rows that a restore has staged (staged.ts). */
   staged: utf8("kv/new/"),
-  /** The key of the row that the newest restore wrote when it switched. */
+  /** The keys of the rows that the newest import and the newest rollback wrote when they switched. */
   restored: utf8("kv/restored"),
+  rolledBack: utf8("kv/rolled-back"),
+  record: (name: string) => utf8(`kv/record/${name}`),
   token: (name: string) => utf8(`kv/token/${name}`),
   /** The key of the row that holds the URL of a member's etcd port. */
   port: (node: string) => utf8(`kv/port/${node}`),
@@ -122,8 +126,15 @@ const removalFields = {
   /** The number of keys deleted from each range so far. The last entry is for `spans[0]`. */
   counts: list(u53, NESTED_OPS_MAX),
 };
-/** A bulk delete: its keys vanish at one revision, but their rows are erased over several versions (removal.ts). */
+/**
+ * A bulk delete: its keys vanish at one revision, but their rows are erased over several versions
+ * (removal.ts). One without a lease and without ranges stands for the move of a rollback.
+ */
 export type BulkDelete = Infer<typeof removalFields>;
+
+/** The history up to this revision, and this part of its event, has been searched for writes to the prefix. */
+const rollbackFields = { next: u53, part: u53 };
+export type KvRollback = Infer<typeof rollbackFields>;
 
 const restoreFields = {
   /** A random number, by which the client's commands name this restore. */
@@ -140,8 +151,10 @@ const restoreFields = {
   isDropped: flag,
   /** When the staged keys took effect. Those below the key `from` have been moved to their places. */
   switched: nullable(struct({ version: u53, revision: u53, from: bytes(KV_KEY_BYTES_MAX) })),
+  /** Set if only the keys that differ are staged. Only a cluster of format 10 has such a restore. */
+  rollback: addedField(5, struct(rollbackFields)),
 };
-/** A restore of the keys of a prefix, which are staged, switched to at one revision, and then moved (restore.ts). */
+/** An import or a rollback of a prefix, whose keys are staged, switched to at one revision, and then moved (restore.ts). */
 export type KvRestore = Infer<typeof restoreFields>;
 export const restoredRow = record("kv restored", { id: i64, revision: u53 });
 

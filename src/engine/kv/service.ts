@@ -23,7 +23,6 @@ import {
 } from "./commands.ts";
 import { inNewRevision, NEXT_PROPOSAL, ProposalDraft, TOUCHED_BYTES_MAX } from "./draft.ts";
 import { compactHistory, retainForWatches, sweepHistory } from "./history.ts";
-import { beginImport, importKeys } from "./import.ts";
 import {
   expireLeases,
   flagVacatedLeases,
@@ -33,12 +32,15 @@ import {
   revokeLease,
   timeToLive,
 } from "./leases.ts";
+import { accessRecord } from "./records.ts";
 import { pollBulkDelete, stepBulkDelete } from "./removal.ts";
 import { performRestore } from "./restore.ts";
 import { stepRestore } from "./restore-move.ts";
+import { stepRollback } from "./rollback.ts";
 import {
   FORMAT_KEY,
   KV_FORMAT,
+  type KvState,
   kvStateIfAny,
   NO_BYTES,
   putState,
@@ -46,6 +48,7 @@ import {
   REVISIONS_PER_VERSION,
   rowKeys,
 } from "./schema.ts";
+import { isRollingBack } from "./staged.ts";
 import { inlineValueView } from "./stored.ts";
 import { createToken, revokeToken, rotateToken } from "./tokens.ts";
 import { transact } from "./txn.ts";
@@ -159,6 +162,11 @@ function raise(draft: ProposalDraft, body: Upgrade): Answer {
   return done(unchanged(draft));
 }
 
+function stepOf(state: KvState): (draft: ProposalDraft, roomBytes: number) => void {
+  if (state.removal === null) return stepRestore;
+  return isRollingBack(state) ? stepRollback : stepBulkDelete;
+}
+
 function proposalOf(draft: ProposalDraft): BatchEvaluator {
   const first = draft.state;
   let hasStepped = false;
@@ -181,10 +189,8 @@ function proposalOf(draft: ProposalDraft): BatchEvaluator {
       const from = draft.ops.length;
       draft.writeEvents();
       hasStepped = draft.isRemovalAwaited;
-      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) {
-        const step = draft.state.removal === null ? stepRestore : stepBulkDelete;
-        step(draft, TOUCHED_BYTES_MAX - bytes);
-      }
+      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX)
+        stepOf(draft.state)(draft, TOUCHED_BYTES_MAX - bytes);
       flagVacatedLeases(draft);
       const { state } = draft;
       invariant(state.revision >= first.revision, "kv: the revision never falls");
@@ -284,16 +290,14 @@ function perform(
     case "rotate-token":
       rotateToken(draft, command.name, command.hash);
       return unchanged(draft);
-    case "begin-import":
-      return beginImport(draft, command.revision);
-    case "import":
-      return importKeys(draft, command);
     case "restore-begin":
     case "restore-stage":
     case "restore-switch":
     case "restore-drop":
     case "restore-step":
       return performRestore(draft, command);
+    case "record":
+      return accessRecord(draft, command);
     case "revoke-token":
       revokeToken(draft, command.name);
       return unchanged(draft);

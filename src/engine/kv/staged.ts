@@ -1,13 +1,23 @@
 /**
  * What readers see during a restore (docs/design/revisions.md). Its keys and leases are staged in rows
- * under `kv/new/`. From the switch on, those rows stand in for all that have not been moved yet.
+ * under `kv/new/`. From the switch on, those of an import stand in for all rows that have not been moved
+ * yet, and those of a rollback for the keys that they name.
  */
 import { compareBytes, compareSlices, concatBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
+import { userKeyOf } from "../paxos/services/kv.ts";
 import { type RowSpan, rowsUnder } from "../paxos/services/large-read.ts";
 import type { View, ViewValue } from "../paxos/services/view.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
-import { type KvState, NO_BYTES, rowKeys } from "./schema.ts";
+import { decodeKeyState } from "./heads.ts";
+import {
+  type BulkDelete,
+  inlineHeadRow,
+  type KvRestore,
+  type KvState,
+  NO_BYTES,
+  rowKeys,
+} from "./schema.ts";
 
 export type KeyedRow = ViewValue & { readonly key: Uint8Array };
 
@@ -64,7 +74,7 @@ export function* pairedRows(
 
 /** The unmoved rows among all heads, or among the keys of one lease, whichever `row` belongs to. */
 function unmovedAround({ restore }: KvState, row: Uint8Array): RowSpan | null {
-  if (restore?.switched == null) return null;
+  if (restore?.switched == null || restore.rollback !== null) return null;
   const isLeased = row.length >= LEASED_KEY_AT && startsWith(row, rowKeys.allLeased);
   if (!isLeased && !startsWith(row, KEYS)) return null;
   const family = isLeased ? row.subarray(0, LEASED_KEY_AT) : KEYS;
@@ -80,9 +90,52 @@ export function isUnmoved(state: KvState, row: Uint8Array): boolean {
   return span !== null && compareBytes(span.from, row) <= 0 && compareBytes(row, span.end) < 0;
 }
 
+type RollingBack = KvState & {
+  readonly removal: BulkDelete;
+  readonly restore: KvRestore & { readonly switched: NonNullable<KvRestore["switched"]> };
+};
+
+/** Whether a rollback has switched, and is being moved. */
+export const isRollingBack = (state: KvState): state is RollingBack =>
+  state.restore?.switched != null && state.restore.rollback !== null;
+
+/** The staged row of a rollback: one byte and the value that the key gets, or nothing if it is deleted. */
+export const wantedRow = (value: Uint8Array | null): Uint8Array =>
+  value === null ? NO_BYTES : concatBytes(Uint8Array.of(1), value);
+
+export const wantedValueIn = (row: Uint8Array): Uint8Array | null =>
+  row.length === 0 ? null : row.subarray(1);
+
+/** Shows the values that a rollback puts. Readers pass over the keys that it deletes, as in a bulk delete. */
+function rolledBackView(view: View, state: RollingBack): View {
+  const { version, revision } = state.restore.switched;
+  const heads = replicatedKeys.kv(state.restore.prefix);
+  const shown = (key: Uint8Array, stored: ViewValue | null, staged: ViewValue | null) => {
+    const value = staged && wantedValueIn(staged.value);
+    if (value === null) return stored;
+    const head = stored && decodeKeyState({ view, state }, userKeyOf(key), stored);
+    if (head !== null && head.lease !== 0n) return stored;
+    const meta = { createRevision: head?.createRevision ?? revision, modRevision: revision };
+    const put = { ...meta, version: (head?.version ?? 0) + 1, lease: 0n, value };
+    return { value: inlineHeadRow.encode(put), version };
+  };
+  return {
+    get: (key) =>
+      startsWith(key, heads) ? shown(key, view.get(key), view.get(stagedKey(key))) : view.get(key),
+    *range(from, to, options) {
+      if (!startsWith(from, KEYS)) return yield* view.range(from, to, options);
+      for (const pair of pairedRows(view.range(from, to), stagedRows(view, from, to))) {
+        const row = shown(pair.key, pair.left, pair.right);
+        if (row !== null) yield { key: pair.key, value: row.value, version: row.version };
+      }
+    },
+  };
+}
+
 /** Returns the rows as they will be once a restore that has switched is moved. Without one, that is `view`. */
 export function restoredView(view: View, state: KvState | null): View {
   if (state?.restore?.switched == null) return view;
+  if (isRollingBack(state)) return rolledBackView(view, state);
   const { version } = state.restore.switched;
   return {
     get(key) {

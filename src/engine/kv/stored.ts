@@ -3,34 +3,34 @@
  */
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
+import { invariant } from "../base/invariant.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import type { RowSpan } from "../paxos/services/large-read.ts";
 import type { View, ViewValue } from "../paxos/services/view.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import type { KvEntry } from "./commands.ts";
+import { decodeKeyState, isHead, type KeyState } from "./heads.ts";
 import {
   decodeEventGroup,
   eventKeyRevision,
   GROUP_CHANGES_MAX,
-  headRow,
-  INLINE_HEAD_FORMAT,
-  inlineHeadRow,
   type KeyMeta,
   type KvState,
   kvStateIfAny,
-  metaRow,
   NO_BYTES,
   type RevisionEvent,
   rowKeys,
   valueKey,
 } from "./schema.ts";
 import { endOfSpan, isUnbounded, type KeySpan, spanContains } from "./spans.ts";
-import { restoredView } from "./staged.ts";
+import { isRollingBack, restoredView, stagedKey } from "./staged.ts";
 
 /** A consistent view of the KV store, from which keys and events are read. */
 export type KvView = {
   readonly view: View;
   readonly state: KvState;
+  /** The rows as they are stored, without the keys of a restore that have not been moved yet. */
+  readonly rows?: View;
   /** The newest events of a proposal, which have no row yet. */
   readonly unwritten?: readonly RevisionEvent[];
 };
@@ -39,14 +39,16 @@ export type KvView = {
 export const kvViewOf = (view: View, state: KvState): KvView => ({
   view: restoredView(view, state),
   state,
+  rows: view,
 });
 
-/** The newest state of a key. `value` is null if it has a row of its own, and was not read. */
-export type KeyState = KeyMeta & {
-  readonly key: Uint8Array;
-  readonly value: Uint8Array | null;
-  readonly valueBytes: number;
-};
+/** Returns the rows from which a read at `revision` starts. Those before a rollback lack its staged keys. */
+export function kvViewAt(source: KvView, revision: number): KvView {
+  const { state, rows, unwritten = [] } = source;
+  if (!isRollingBack(state) || revision >= state.removal.revision) return source;
+  invariant(rows !== undefined, "kv: the past is read from the stored rows");
+  return { view: rows, state, rows, unwritten };
+}
 
 const KEYS_END = prefixEnd(replicatedKeys.kv(NO_BYTES));
 
@@ -56,30 +58,6 @@ export function rowSpanOf(request: KeySpan): RowSpan {
     from: replicatedKeys.kv(request.key),
     end: isUnbounded(request) ? KEYS_END : replicatedKeys.kv(endOfSpan(request)),
   };
-}
-
-/** Whether a key's row holds format 3 metadata. An old value may look the same, so the row's version decides. */
-const isHead = ({ headsAfter }: KvState, row: ViewValue): boolean =>
-  headsAfter !== null && (headsAfter.version === 0 || row.version > headsAfter.version);
-
-/** Reads the metadata of a key from before format 3. Format 1 has none, so the row's version is the revision. */
-function metaOf(view: View, key: Uint8Array, row: ViewValue): KeyMeta {
-  const found = view.get(rowKeys.meta(key));
-  if (found !== null) return metaRow.decode(found.value);
-  return { createRevision: row.version, modRevision: row.version, version: 1, lease: 0n };
-}
-
-/** Decodes a key's metadata from its row under `kv/key/`. */
-export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: ViewValue): KeyState {
-  if (row.value[0] === INLINE_HEAD_FORMAT && isHead(state, row)) {
-    const { value, createRevision, modRevision, version, lease } = inlineHeadRow.decode(row.value);
-    return { key, value, valueBytes: value.length, createRevision, modRevision, version, lease };
-  }
-  const head = isHead(state, row) ? headRow.decode(row.value) : null;
-  const { createRevision, modRevision, version, lease } = head ?? metaOf(view, key, row);
-  const value = head === null ? row.value : null;
-  const valueBytes = head?.valueBytes ?? row.value.length;
-  return { key, value, valueBytes, createRevision, modRevision, version, lease };
 }
 
 /**
@@ -103,10 +81,15 @@ export function replacedRowOps(
   return keys.map((each) => ({ op: "del", key: each }));
 }
 
-/** Whether a bulk delete in progress has deleted this key, but not yet erased its row. */
+/** Whether a bulk delete or a rollback in progress has deleted this key, but not yet erased its row. */
 export function isBulkDeleted(source: KvView, key: Uint8Array, row: ViewValue): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
+  if (isRollingBack(source.state))
+    return (
+      source.view.get(stagedKey(replicatedKeys.kv(key)))?.value.length === 0 &&
+      decodeKeyState(source, key, row).lease === 0n
+    );
   if (removal.lease !== 0n) return decodeKeyState(source, key, row).lease === removal.lease;
   return removal.spans.some((span) => spanContains(span, key));
 }
@@ -136,11 +119,12 @@ export function valueAt(source: KvView, key: Uint8Array, modRevision: number): U
   const { view, state } = source;
   const own = view.get(valueKey(state, modRevision, key));
   if (own !== null) return own.value;
-  const row = view.get(replicatedKeys.kv(key));
-  const head = row && decodeKeyState(source, key, row);
-  if (head?.value == null || head.modRevision !== modRevision)
-    throw new EngineError("STORE_CORRUPT", `a value of revision ${modRevision} is missing`);
-  return head.value;
+  for (const each of [view, source.rows]) {
+    const row = each?.get(replicatedKeys.kv(key));
+    const head = row && decodeKeyState(source, key, row);
+    if (head?.value != null && head.modRevision === modRevision) return head.value;
+  }
+  throw new EngineError("STORE_CORRUPT", `a value of revision ${modRevision} is missing`);
 }
 
 /** Whether `valueAt` can still find a value that may have been compacted. */

@@ -16,12 +16,13 @@ import {
   type TxnOperation,
 } from "./commands.ts";
 import { deleteCostBytes, inNewRevision, type ProposalDraft, type RevisionDraft } from "./draft.ts";
+import type { KeyState } from "./heads.ts";
 import { pinHistory } from "./history.ts";
 import { liveLease } from "./leases.ts";
 import { type FoundRange, findRange, tryChargeValues, WorkBudget, withValues } from "./range.ts";
 import { NO_BYTES, REQUEST_KEYS_MAX } from "./schema.ts";
 import { type KeySpan, keySpan } from "./spans.ts";
-import { type KeyState, type KvView, withValue } from "./stored.ts";
+import { type KvView, withValue } from "./stored.ts";
 
 /** Comparisons may read more than other operations, because their reads are neither stored nor returned. */
 const COMPARED_BYTES_MAX = 16 * 1_024 * 1_024;

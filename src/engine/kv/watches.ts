@@ -13,7 +13,7 @@ import {
 } from "../base/large-map.ts";
 import { LinkedList } from "./linked-list.ts";
 import { WorkBudget } from "./range.ts";
-import { isDeletePendingIn } from "./removal.ts";
+import { isChangePendingIn } from "./removal.ts";
 import { fromHexSpan, type HexSpan, type KeySpan, toHexSpan } from "./spans.ts";
 import { hasNextPart, type KvView } from "./stored.ts";
 import { SpanIndex } from "./watch-index.ts";
@@ -307,7 +307,7 @@ export class Watches {
         else if (
           isIndexed(watch) &&
           watch.next <= next &&
-          isDeletePendingIn(source, fromHexSpan(watch))
+          isChangePendingIn(source, fromHexSpan(watch))
         )
           takeOut(watch);
         meter.spend(1, 0);
@@ -345,7 +345,7 @@ export class Watches {
     if (watch.next >= compacted) watch.since ??= compacted;
     if (watch.next <= this.revision) {
       if (watch.since === null) this.overtake(watch, compacted);
-      else if (watch.next === removal?.revision && isDeletePendingIn(source, fromHexSpan(watch))) {
+      else if (watch.next === removal?.revision && isChangePendingIn(source, fromHexSpan(watch))) {
         stream.held.push(watch);
         this.holding.add(stream);
         this.heldAt = removal.revision;

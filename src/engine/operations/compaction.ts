@@ -16,11 +16,11 @@ import { attempt, joinTasks } from "./tasks.ts";
 
 export const COMPACTION_CHECK_MS = 1_000;
 /** Fewer bytes than this are not worth a compaction, or a shorter history. */
-const GAIN_BYTES_MIN = 4 * 1_024 * 1_024;
+export const GAIN_BYTES_MIN = 4 * 1_024 * 1_024;
 /** A compaction must free at least this share of what it copies, which bounds the work for each deleted byte. */
-const GAIN_SHARE_MIN = 1 / 4;
+export const GAIN_SHARE_MIN = 1 / 4;
 /** The space that a copy needs beyond its rows, for its preallocation and for the writes that go on. */
-const COPY_SPARE_BYTES = 12 * 1_024 * 1_024;
+export const COPY_SPARE_BYTES = 12 * 1_024 * 1_024;
 /** The pause after a compaction that failed, for example because a store sync was reading the file. */
 const RETRY_MS = 10_000;
 /** The timeout for erasing and trimming. It outlasts the minute in which a new leader trims nothing. */

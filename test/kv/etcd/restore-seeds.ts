@@ -1,5 +1,5 @@
 /**
- * Restores of a prefix in a simulated cluster whose nodes crash, pause, are cut off and copy each other's
+ * Imports and rollbacks of a prefix in a simulated cluster whose nodes crash, pause, are cut off and copy each other's
  * stores. Clients of the restores die too, and others write meanwhile. Each restore has keys of its own
  * generation, so a mix shows on any node at any moment.
  */
@@ -7,7 +7,7 @@ import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../../src/engine/base/prng.ts";
 import { type KvCommand, type KvResult, kvRequestOf } from "../../../src/engine/kv/commands.ts";
 import { findRange, WorkBudget, withValues } from "../../../src/engine/kv/range.ts";
-import { rowKeys } from "../../../src/engine/kv/schema.ts";
+import { restoredRow, rowKeys } from "../../../src/engine/kv/schema.ts";
 import { prefixSpan } from "../../../src/engine/kv/spans.ts";
 import { STAGED_ROWS } from "../../../src/engine/kv/staged.ts";
 import type { KvView } from "../../../src/engine/kv/stored.ts";
@@ -18,6 +18,7 @@ import { profileNamed } from "../../../src/engine/sim/sync/profiles.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
 import { runToCompletion } from "../../../src/engine/store/steps.ts";
 import { put, resultOf, upgradeTo } from "./bench.ts";
+import { beginRestore, savedEntry, stageEntries } from "./saving.ts";
 
 const STEPS = 250;
 const STEP_MS = 100;
@@ -29,24 +30,31 @@ const BATCH_COUNT = 400;
 const nameOf = (generation: number, at: number): string =>
   `r/${`${2 * at + (at % 2) * (generation % 2)}`.padStart(4, "0")}`;
 
-function commandsOf(generation: number): KvCommand[] {
+/** An empty store gets an import, and any other a rollback, as its keys compare with the generation's. */
+function commandsOf(generation: number, source: KvView): KvCommand[] {
   const id = BigInt(generation);
-  const entries = Array.from({ length: KEY_COUNT }, (_, at) => ({
-    key: utf8(nameOf(generation, at)),
-    value: utf8(`${generation}`),
-    createRevision: 2,
-    modRevision: 2 + (at % 7),
-    version: 1,
-    lease: at % 100 === 0 ? id : 0n,
-  }));
-  const leases = [{ id, ttlSeconds: 3_600, owner: "", isOfKey: false }];
+  const range = unlimitedRange(prefixSpan(utf8("r/")));
+  const live = runToCompletion(findRange(range, source, new WorkBudget(Infinity, Infinity))).heads;
+  const names = new Set(Array.from({ length: KEY_COUNT }, (_, at) => nameOf(generation, at)));
+  const entries = [
+    ...names.values().map((name) => savedEntry(name, `${generation}`)),
+    ...live
+      .filter(({ key }) => !names.has(fromUtf8(key)))
+      .map(({ key }) => ({ ...savedEntry(fromUtf8(key), ""), version: 0 })),
+  ];
+  const comparedAt = live.length === 0 ? null : source.state.revision;
   return [
-    { kind: "restore-begin", id, prefix: utf8("r/"), sourceRevision: 10, isCopy: false },
+    { ...beginRestore(id, "r/"), comparedAt },
     ...Iterator.from(entries)
       .chunks(BATCH_COUNT)
-      .map((batch): KvCommand => ({ kind: "restore-stage", id, leases, entries: batch })),
-    { kind: "restore-switch", id, keyCount: KEY_COUNT },
+      .map((batch) => stageEntries(id, batch)),
+    { kind: "restore-switch", id, keyCount: entries.length },
   ];
+}
+
+function lastSwitchIn({ view }: KvView): number {
+  const row = view.get(rowKeys.rolledBack) ?? view.get(rowKeys.restored);
+  return row === null ? 0 : restoredRow.decode(row.value).revision;
 }
 
 /** Returns the generation that a node shows, or 0 before the first. Throws if it shows a mix. */
@@ -58,15 +66,13 @@ function generationIn(source: KvView, must: (holds: boolean, what: string) => vo
   if (restored.length === 0) return 0;
   const generation = Number(fromUtf8(restored[0]!.value));
   must(entries.length === KEY_COUNT, `a node shows ${entries.length} keys`);
-  for (const [at, { key, value, modRevision, lease }] of entries.entries()) {
-    // Nothing is compacted here but by a switch.
-    const isLater = modRevision > source.state.compacted;
+  for (const [at, { key, value, modRevision }] of entries.entries()) {
+    const isLater = modRevision > lastSwitchIn(source);
     must(fromUtf8(key) === nameOf(generation, at), "a node shows the keys of two restores");
     must(
       isLater || fromUtf8(value) === `${generation}`,
       "a node shows a value from before the switch",
     );
-    must(lease === 0n || source.view.get(rowKeys.lease(lease)) !== null, "a key lacks its lease");
   }
   return generation;
 }
@@ -128,7 +134,9 @@ function runSeed(seed: number, counts: Counts): void {
       commands = [];
       counts.killed++;
     }
-    if (commands.length === 0 && !isMoving()) commands = commandsOf(++generation);
+    const source = cluster.revisionsOf(pickRandom(random, nodeIds));
+    if (commands.length === 0 && !isMoving() && source !== null)
+      commands = commandsOf(++generation, source);
     [open, openSteps] = [commands[0] === undefined ? null : ask(commands[0]), 0];
   }
 
@@ -149,15 +157,15 @@ function runSeed(seed: number, counts: Counts): void {
     // The leader's upkeep is slow, so that faults and writes meet the move.
     if (nextChance(random, 0.2)) ask({ kind: "restore-step" });
     const key = nameOf(0, 2 * nextBelow(random, KEY_COUNT / 2));
-    writes.push({ key, call: ask(put(key, `w${step}`)) });
+    if (seed % 2 === 0 || acknowledged > 0) writes.push({ key, call: ask(put(key, `w${step}`)) });
     runFor(world, STEP_MS);
     for (const id of nodeIds) {
       if (cluster.isUp(id) && cluster.isCopying(id)) copying.add(id);
       const source = cluster.revisionsOf(id);
       if (source === null) continue;
       counts.syncs += Number(copying.delete(id));
-      const { compacted, restore } = source.state;
-      const phase = `${compacted} ${restore?.keyCount} ${restore?.switched?.from}`;
+      const { removal, restore } = source.state;
+      const phase = `${removal?.partCount} ${restore?.keyCount} ${restore?.switched?.from}`;
       if (checkedAt.get(id) === phase && step % 10 > 0) continue;
       checkedAt.set(id, phase);
       const shown = generationIn(source, must);
@@ -169,7 +177,7 @@ function runSeed(seed: number, counts: Counts): void {
   cluster.reviveNodes();
   runFor(world, 15_000);
   ask({ kind: "restore-drop", id: BigInt(generation) });
-  for (let step = 0; step < 12; step++) {
+  for (let step = 0; step < 20; step++) {
     ask({ kind: "restore-step" });
     runFor(world, 500);
   }
@@ -181,7 +189,7 @@ function runSeed(seed: number, counts: Counts): void {
     must(generationIn(source, must) >= acknowledged, `${id} has lost a restore`);
     for (const { key, call } of writes) {
       const result = resultIn(call);
-      if (result?.kind !== "put" || result.revision < source.state.compacted) continue;
+      if (result?.kind !== "put" || result.revision < lastSwitchIn(source)) continue;
       const range = unlimitedRange({ key: utf8(key), end: utf8("") });
       const [head] = runToCompletion(findRange(range, source, new WorkBudget(9, 1e6))).heads;
       must((head?.modRevision ?? 0) >= result.revision, `${id} has lost a write after the switch`);

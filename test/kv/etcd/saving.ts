@@ -2,22 +2,29 @@
 import { expect } from "bun:test";
 import { keysInRows } from "../../../src/engine/backup/keys/backup-keys.ts";
 import type { BoltFile } from "../../../src/engine/backup/keys/bolt-reader.ts";
-import type { SavedKeys } from "../../../src/engine/backup/keys/saved-keys.ts";
+import type { LivePage, SavedKeys } from "../../../src/engine/backup/keys/saved-keys.ts";
+import type { RestoreSteps } from "../../../src/engine/backup/keys/send-keys.ts";
 import { readSnapshotKeys } from "../../../src/engine/backup/keys/snapshot-keys.ts";
-import { joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
+import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import type { PutOp } from "../../../src/engine/client/store-rows.ts";
 import {
   type KvCommand,
   type KvEntry,
   type KvResult,
+  kvCommandCodec,
   kvRequestOf,
 } from "../../../src/engine/kv/commands.ts";
 import { kvBackupRows } from "../../../src/engine/kv/current-rows.ts";
 import { ETCD_METHODS } from "../../../src/engine/kv/etcd/proto.ts";
 import { snapshotRead } from "../../../src/engine/kv/etcd/snapshot.ts";
+import { findRange, WorkBudget, withValues } from "../../../src/engine/kv/range.ts";
+import { prefixSpan } from "../../../src/engine/kv/spans.ts";
 import { startsWith } from "../../../src/engine/kv/staged.ts";
+import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
+import type { View } from "../../../src/engine/paxos/services/view.ts";
 import { applyBatch, treeSnapshot } from "../../../src/engine/store/memory.ts";
+import { runToCompletion } from "../../../src/engine/store/steps.ts";
 import { emptyTree } from "../../../src/engine/store/tree.ts";
 import { type Bench, resultOf } from "./bench.ts";
 
@@ -88,7 +95,52 @@ export const beginRestore = (id: bigint, prefix: string, isCopy = false): KvComm
   prefix: utf8(prefix),
   sourceRevision: 100,
   isCopy,
+  comparedAt: null,
 });
+
+/** Lets a bench's imports replace keys, as a leader of 0.10.0 does, whose work a later one must finish. */
+export function replacingKeys(bench: Bench): Bench {
+  const { view } = bench;
+  const propose = bench.propose.bind(bench);
+  const withoutKeys: View = {
+    get: (key) => view.get(key),
+    range: (from, to, options) =>
+      fromUtf8(to.subarray(0, 7)) === "kv/key0" ? [] : view.range(from, to, options),
+  };
+  bench.propose = (...bodies) => {
+    const [first] = bodies;
+    const command = first.kind === "kv.command" ? kvCommandCodec.decode(first.body) : null;
+    const isImport =
+      (command?.kind === "restore-begin" && command.comparedAt === null) ||
+      (command?.kind === "restore-switch" && bench.source.state.restore?.rollback === null);
+    Object.assign(bench, { view: isImport ? withoutKeys : view });
+    const answers = propose(...bodies);
+    Object.assign(bench, { view });
+    return answers;
+  };
+  return bench;
+}
+
+/** The commands of a rollback or an import, with the switch. */
+export async function commandsOf(steps: RestoreSteps, id: bigint): Promise<KvCommand[]> {
+  const commands = (await Array.fromAsync(steps)).map((step) => ({ ...step, id }));
+  const staged = commands.flatMap((each) => (each.kind === "restore-stage" ? each.entries : []));
+  return [...commands, { kind: "restore-switch", id, keyCount: staged.length }];
+}
+
+/** The keys of a prefix, as the client of a rollback reads them, in pages of 20. */
+export function livePagesIn({ source }: Bench, prefix: string): LivePage[] {
+  const range = unlimitedRange(prefixSpan(utf8(prefix)));
+  const found = runToCompletion(findRange(range, source, new WorkBudget(Infinity, Infinity)));
+  const live = withValues(source, found).entries.map((entry) => ({
+    ...entry,
+    isLeased: entry.lease !== 0n,
+  }));
+  return [[], ...Iterator.from(live).chunks(20)].map((keys) => ({
+    keys,
+    revision: found.revision,
+  }));
+}
 
 /** Every lease has 60 s. */
 export const stageEntries = (id: bigint, entries: readonly KvEntry[]): KvCommand => ({

@@ -10,6 +10,10 @@ import { pickPrincipal } from "./identities.ts";
 const pickKey = (dice: Dice, question = "key"): string =>
   dice.pick(question, KEY_PREFIXES) + dice.pick(question, ["1", "2"]);
 
+/** The end of the value of a key that has a lease. */
+const LEASED = "-leased";
+const hasLease = (value: string | null): boolean => value?.endsWith(LEASED) === true;
+
 async function write(
   life: Life,
   words: string,
@@ -34,14 +38,20 @@ export async function rollBack(
   const ran = await life.cairn(`${wordsFor(from)}${to === from ? "" : ` --as ${to}`} --yes`);
   if (isRefused(ran)) return;
   const { keys } = life.notes;
+  // An empty store may take the saved leases.
+  const mayBeEmpty = keys.values().every((values) => values.includes(null));
   const names = [...saved.keys()].filter((key) => key.startsWith(from));
   for (const key of new Set([
     ...keys.keys(),
     ...names.map((name) => to + name.slice(from.length)),
   ])) {
     if (!key.startsWith(to)) continue;
-    const restored = saved.get(from + key.slice(to.length)) ?? [null];
-    keys.set(key, ran.status === 0 ? restored : [...(keys.get(key) ?? [null]), ...restored]);
+    const present = keys.get(key) ?? [null];
+    const wanted = (saved.get(from + key.slice(to.length)) ?? [null]).flatMap((value) =>
+      hasLease(value) ? [null, ...(mayBeEmpty ? [value] : [])] : [value],
+    );
+    const restored = present.flatMap((value) => (hasLease(value) ? [value] : wanted));
+    keys.set(key, [...new Set(ran.status === 0 ? restored : [...present, ...restored])]);
   }
 }
 
@@ -62,8 +72,9 @@ export const storeSteps: readonly Step[] = [
     commands: ["kv put"],
     weight: 2,
     run(life, dice) {
-      const [key, value] = [pickKey(dice), dice.name("value-")];
-      return write(life, `kv put ${key} ${value}${dice.chance("lease", 0.3) ? " --ttl 1h" : ""}`, {
+      const [key, name] = [pickKey(dice), dice.name("value-")];
+      const value = dice.chance("lease", 0.3) ? name + LEASED : name;
+      return write(life, `kv put ${key} ${value}${hasLease(value) ? " --ttl 1h" : ""}`, {
         [key]: value,
       });
     },

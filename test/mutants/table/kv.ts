@@ -43,7 +43,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.key-written-twice",
     test: [SERVICE, "writes each key once"],
-    edits: [["if («this.draft.written.has(name)»)", "false"]],
+    edits: [["if («draft.written.has(name)»)", "false"]],
   },
   {
     name: "kv.large-request-shares-batch",
@@ -354,16 +354,6 @@ export const kvMutants: readonly Mutant[] = [
     name: "kv.unwritten-delete-missed",
     test: [SERVICE, "however busy the others were"],
     edits: [["unwritten.length > 0", "false"]],
-  },
-  {
-    name: "kv.import-before-the-sweep",
-    test: ["kv/import", "earlier history"],
-    edits: [["state.swept < since", "false"]],
-  },
-  {
-    name: "kv.import-misreads-old-rows",
-    test: ["kv/import", "is refused"],
-    edits: [["kv/import", "first !== undefined", "false"]],
   },
   {
     name: "kv.stream-window-not-moved",

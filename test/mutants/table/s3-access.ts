@@ -31,7 +31,7 @@ export const accessMutants: readonly Mutant[] = [
   acls("settles-again", "settles late", ["if («areAclsSettled(rows)») return null", "false"]),
   acls("copy-publishes", "neither private bytes", ["key, «original.isWithheld»)", "false"]),
   acls("replacement-publishes", "neither private bytes", ["isWithheld(bucket, current)", "false"]),
-  acls("part-publishes", "no part of an upload", ["!isWithheld(call.bucket, target)", "false"]),
+  acls("part-publishes", "no part of an upload", ["!isWithheld(call.bucket, found)", "false"]),
   acls("kept-escapes-deny", "a kept object", ["!former.isAllowed", "false"]),
   survey("anyone-asks", "a caller learns only", ["!ofBucket.every(maySee)", "false"]),
   bugIn("backup/ended-access")("restore-turns-acls-on", "ACLs that were turned off", [

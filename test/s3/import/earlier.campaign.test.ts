@@ -1,8 +1,10 @@
 /**
  * `cairn s3 import` from a real MinIO after a run that left no record, as those of 0.9.0 did.
- * Deleting the records gives that state. The tests build on each other.
+ * Emptying the records gives that state. The tests build on each other.
  */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { requestCluster } from "../../../src/engine/client/ask-in-turn.ts";
+import { resolveCluster } from "../../../src/engine/client/cluster.ts";
 import { PASSWORD, startMinio, USER } from "../../interop/minio.ts";
 import { type Ready, UpBench } from "../../node/up-bench.ts";
 import { clientOf, startS3 } from "./stores.ts";
@@ -26,10 +28,20 @@ async function shell(script: string): Promise<void> {
   const whole = `cairn() { ${bench.program.map(Bun.$.escape).join(" ")} "$@"; }
     user() { mc admin user add old $1 $1-secret; mc admin policy attach old readwrite --user $1; }
     bucket() { mc mb old/$1; mc anonymous set download old/$1; echo text | mc pipe old/$1/k; }
-    forget() { cairn kv delete --prefix cairn/import/ --yes; }
     ${script}`;
   const child = Bun.spawn(["bash", "-ec", whole], { env, cwd: bench.folder, stderr: "pipe" });
   expect(await child.exited, await child.stderr.text()).toBe(0);
+}
+
+/** Empties each record that an import has written. */
+async function forget(): Promise<void> {
+  const { stdout } = await bench.run("requests", "--json", "--cluster", bench.data);
+  const lines = Bun.JSONL.parse(stdout) as { operation?: string; object: string }[];
+  const written = lines.filter(({ operation }) => operation === "POST /store/record");
+  expect(written).not.toBeEmpty();
+  const cluster = await resolveCluster(bench.data);
+  for (const { object: name } of written)
+    await requestCluster(cluster, "POST /store/record", 60_000, { body: { name, value: "" } });
 }
 
 /** Returns the subjects of the differences. */
@@ -77,7 +89,8 @@ test.skipIf(lacksTools)(
 test.skipIf(lacksTools)(
   "without a record, what was closed stays closed, and what is new arrives (needs minio and mc)",
   async () => {
-    await shell(`forget; cairn s3 bucket policy closed --delete
+    await forget();
+    await shell(`cairn s3 bucket policy closed --delete
       cairn s3 rm s3://dropped/k; cairn s3 bucket delete dropped --yes
       cairn s3 user delete deleted --yes; cairn s3 user update rekeyed --secret-key another-secret
       cairn s3 policy detach readwrite --user detached; cairn s3 bucket create own`);
@@ -106,7 +119,8 @@ test.skipIf(lacksTools)(
   "the marks on objects keep every deleted user out, also after a run for one bucket (needs minio and mc)",
   async () => {
     const all = [...USERS, "former", "late"];
-    await shell(`forget; for name in ${all.join(" ")}; do cairn s3 user delete $name --yes; done`);
+    await forget();
+    await shell(`for name in ${all.join(" ")}; do cairn s3 user delete $name --yes; done`);
     expect(await runImport("closed", "dropped", "open", "later")).toEqual([]);
     expect(await runImport()).toEqual(expect.arrayContaining(all.map((name) => `user ${name}`)));
     expect(await readersOf("closed", all)).toEqual(["anyone"]);

@@ -4,6 +4,7 @@
  */
 import { concatBytes, readU64be, u64be } from "../../base/bytes.ts";
 import type { PutOp } from "../../client/store-rows.ts";
+import { decodeKeyState } from "../../kv/heads.ts";
 import {
   FORMAT_KEY,
   type KvState,
@@ -13,7 +14,7 @@ import {
   rowKeys,
 } from "../../kv/schema.ts";
 import { stagedKey, startsWith } from "../../kv/staged.ts";
-import { decodeKeyState, kvViewOf, withValue } from "../../kv/stored.ts";
+import { isBulkDeleted, kvViewOf, withValue } from "../../kv/stored.ts";
 import { userKeyOf } from "../../paxos/services/kv.ts";
 import type { View, ViewValue } from "../../paxos/services/view.ts";
 import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
@@ -89,8 +90,11 @@ export async function keysInRows(
     revision: state.revision,
     prefix,
     *entries() {
-      for (const row of view.range(heads, prefixEnd(heads)))
-        yield withValue(source, decodeKeyState(source, userKeyOf(row.key), row));
+      for (const row of view.range(heads, prefixEnd(heads))) {
+        const key = userKeyOf(row.key);
+        if (!isBulkDeleted(source, key, row))
+          yield withValue(source, decodeKeyState(source, key, row));
+      }
     },
     leaseOf(id) {
       const row = view.get(rowKeys.lease(id));

@@ -1,14 +1,13 @@
 /**
  * What an import has left in Cairn, by which a later run tells a change in Cairn from one in the source
- * (docs/design/import.md). The records are keys of the store, so a backup has them.
+ * (docs/design/import.md). The records are rows of the store, so a backup has them.
  */
-import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { tryJsonObject } from "../../base/json-text.ts";
+import { callAdminPort } from "../../calls/admin-client.ts";
+import { IDEMPOTENT_RETRY_CODES } from "../../operations/round-robin.ts";
+import { tryEachNode } from "../ask-in-turn.ts";
 import type { ClientCluster } from "../cluster.ts";
-import { encodeKey, requestKv } from "../kv.ts";
-
-const KEY_PREFIX = "cairn/import/";
 
 /**
  * For each subject, the digests of the states in which an import may have left it. A killed run leaves
@@ -43,25 +42,20 @@ export function withoutWrites(stored: ImportRecords): ImportRecords {
 }
 
 export function recordsIn(cluster: ClientCluster, timeoutMs: number): ImportRecords {
-  const pathOf = (name: string): string => encodeKey(utf8(KEY_PREFIX + name));
+  const ask = (body: { readonly name: string; readonly value?: string }) =>
+    tryEachNode(cluster, {
+      timeoutMs,
+      tryNext: IDEMPOTENT_RETRY_CODES,
+      ask: (node, leftMs) => callAdminPort(node, "POST /store/record", leftMs, { body }),
+    });
   return {
     async read(name) {
-      const { status, body } = await requestKv(
-        cluster,
-        { method: "GET", path: pathOf(name) },
-        timeoutMs,
-      );
-      if (status === 404) return null;
-      const record = tryJsonObject(fromUtf8(body));
+      const { value } = await ask({ name });
+      if (!value) return null;
+      const record = tryJsonObject(value);
       if (isRecord(record)) return record;
-      throw new EngineError(
-        "FAILED",
-        `the store's key ${KEY_PREFIX}${name} is no record of an import`,
-      );
+      throw new EngineError("FAILED", `the store's record ${name} is no record of an import`);
     },
-    async write(name, record) {
-      const body = new TextEncoder().encode(JSON.stringify(record));
-      await requestKv(cluster, { method: "PUT", path: pathOf(name), body }, timeoutMs);
-    },
+    write: async (name, record) => void (await ask({ name, value: JSON.stringify(record) })),
   };
 }

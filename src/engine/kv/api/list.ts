@@ -14,12 +14,14 @@ import {
 import type { View } from "../../paxos/services/view.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
+import { KV_ROWS_MAX } from "../../wire/paxos-messages.ts";
 import { splitIntoParts, type WorkBudget } from "../range.ts";
 import { FORMAT_KEY, kvStateIfAny, rowKeys } from "../schema.ts";
 import { restoredView } from "../staged.ts";
 import { currentKeyState, inlineValueView, isBulkDeleted, kvViewOf } from "../stored.ts";
 import { jsonLine, keyLine, textOrBase64 } from "./line.ts";
 import { encodeKvLines } from "./page-lines.ts";
+import { pastPage } from "./past-page.ts";
 
 const SHORT_ROWS = 128;
 /** Multiplies the size of a response part, so that a page of short rows fits in one and needs no joining. */
@@ -30,8 +32,17 @@ export const COUNTED_MAX = 250_000;
 export type KvListRequest = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit"> & {
   /** Leaves out the values, or gives a single line with the number of the keys and the last of them. */
   readonly only?: "keys" | "count" | undefined;
+  /** The revision of an earlier page, at which this one is read too. */
+  readonly revision?: number | undefined;
 };
-export type ListPage = { readonly readVersion: number; readonly more: boolean };
+export type ListPage = {
+  readonly readVersion: number;
+  /** The revision that was read, which is 0 in a store that has none yet. */
+  readonly revision: number;
+  readonly more: boolean;
+  /** Whether the revision that was asked for can no longer be read. The page is then empty. */
+  readonly isCompacted?: true;
+};
 
 const countLine = (count: number, last: Uint8Array | undefined): Uint8Array =>
   jsonLine({ count, ...(last && textOrBase64("key", last)) });
@@ -53,6 +64,11 @@ function linesOf({ only }: KvListRequest, rows: Page["rows"]): Uint8Array {
   return only === "keys" ? utf8(rows.map(keyLine).join("")) : encodeKvLines(rows);
 }
 
+const revisionIn = (view: View): number => kvStateIfAny(view)?.revision ?? 0;
+
+const isPast = ({ revision }: KvListRequest, view: View): boolean =>
+  revision !== undefined && revision !== revisionIn(view);
+
 /** Counts a page's keys, and reads no separately stored value. It pauses after every `SHORT_ROWS` rows. */
 function* countPage(request: KvListRequest, view: View, version: number): ReadSteps<ListPage> {
   const state = kvStateIfAny(view);
@@ -69,7 +85,7 @@ function* countPage(request: KvListRequest, view: View, version: number): ReadSt
     last = row.key;
   }
   yield countLine(count, last && userKeyOf(last));
-  return { readVersion: version, more };
+  return { readVersion: version, revision: revisionIn(view), more };
 }
 
 /** Reads a small page of a listing. Returns null if it exceeds the meter's budget. */
@@ -81,16 +97,18 @@ export function readShortList(
 ): CollectedRead<ListPage> | null {
   // The previous page was full, so this page probably is too.
   if (request.after !== null && request.limit > SHORT_ROWS) return null;
+  if (isPast(request, view)) return null;
   const limit = Math.min(request.limit, SHORT_ROWS);
   const { rows, more } = rowsOf({ ...request, limit }, view, version, meter.bytes);
   for (const { key, value } of rows) meter.spend(1, key.length + value.length);
   if (meter.isSpent || (more && rows.length < request.limit)) return null;
-  return { parts: [linesOf(request, rows)], result: { readVersion: version, more } };
+  const result = { readVersion: version, revision: revisionIn(view), more };
+  return { parts: [linesOf(request, rows)], result };
 }
 
 export const largeListRead: LargeRead<KvListRequest, ListPage> = {
   name: "kv.list",
-  spansOf: ({ prefix }) =>
+  spansOf: ({ prefix, revision }) =>
     [
       replicatedKeys.kv(prefix),
       FORMAT_KEY,
@@ -98,17 +116,24 @@ export const largeListRead: LargeRead<KvListRequest, ListPage> = {
       rowKeys.values,
       rowKeys.metas,
       rowKeys.staged,
+      ...(revision === undefined ? [] : [rowKeys.events, rowKeys.gones, rowKeys.olds]),
     ].map(rowsUnder),
-  *run({ view, version }, request) {
-    if (request.only === "count") return yield* countPage(request, view, version);
-    const { rows, more } = rowsOf(request, view, version);
-    for (const part of splitIntoParts(
-      rows,
-      ({ key, value }) => key.length + value.length,
-      PART_TIMES,
-    ))
-      yield linesOf(request, part);
-    return { readVersion: version, more };
+  *run(frozen, request) {
+    const { view, version } = frozen;
+    const { only, revision = revisionIn(view) } = request;
+    if (only === "count" && !isPast(request, view)) return yield* countPage(request, view, version);
+    const limit = Math.min(request.limit, only === "count" ? COUNTED_MAX : KV_ROWS_MAX);
+    const page = isPast(request, view)
+      ? yield* pastPage(frozen, { ...request, limit, revision, isKeysOnly: only !== undefined })
+      : rowsOf(request, view, version);
+    if (page === null) return { readVersion: version, revision, more: false, isCompacted: true };
+    const { rows, readVersion, more } = page;
+    const parts =
+      only === "count"
+        ? [rows]
+        : splitIntoParts(rows, ({ key, value }) => key.length + value.length, PART_TIMES);
+    for (const part of parts) yield linesOf(request, part);
+    return { readVersion, revision, more };
   },
 };
 

@@ -186,13 +186,26 @@ async function scan(
     countOf(query.get("limit"), "limit") ?? (only === "count" ? COUNTED_MAX : KV_ROWS_MAX);
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
   const prefix = keyIn(request.target, "prefix") ?? NO_KEY;
+  const revision = countOf(query.get("revision"), "revision") ?? undefined;
   expectKind(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
-  const { parts, result } = await revisions().list({ prefix, after, limit, only }, request);
+  const { parts, result } = await revisions().list(
+    { prefix, after, limit, only, revision },
+    request,
+  );
   const { readVersion, more } = result;
+  if (result.isCompacted)
+    throw new EngineError(
+      "SYNC_TRIMMED",
+      `the store's history does not have revision ${revision}`,
+      {
+        hint: "the history was compacted while the list was read, so list again",
+      },
+    );
   const headers = {
     ...NO_STORE,
     "content-type": "application/jsonl",
     "x-cairn-read-version": String(readVersion),
+    "x-cairn-revision": String(result.revision),
     "x-cairn-more": String(more),
   };
   return { status: 200, headers, ...bodyOf(parts) };
@@ -211,7 +224,7 @@ async function watch(
     access,
   }: { readonly ask: CallReplica; readonly store: AppliedStore; readonly access: KvRouteContext },
 ): Promise<HttpAnswer> {
-  for (const other of ["after", "limit", "only"])
+  for (const other of ["after", "limit", "only", "revision"])
     if (query.has(other))
       throw new EngineError("USAGE", `watch and ${other} are mutually exclusive`);
   const wanted = {

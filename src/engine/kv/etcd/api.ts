@@ -138,7 +138,7 @@ export class EtcdApi {
         await store.catchUp();
         return this.reads.leases(caller.name, reader);
       case "snapshot":
-        if (caller.grants !== null) throw denied();
+        if (!mayAccess(caller, EVERY_KEY, "read")) throw denied();
         await store.catchUp();
         return this.reads.snapshot(reader);
       case "lock":

@@ -79,6 +79,14 @@ const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string, prefix?: st
     "the restore was given up, since another has begun or this one was silent for two minutes",
   ],
   "no-room": ["full", "the disks of too many members are too full for a restore"],
+  "restore-compacted": [
+    "conflict",
+    "the store's history was compacted during the rollback, so the writes since its beginning are unknown",
+  ],
+  "values-too-large": [
+    "invalid",
+    "the present and the saved value of a key are too large together: delete that key first",
+  ],
   "token-exists": ["conflict", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],

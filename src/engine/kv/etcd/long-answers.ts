@@ -23,8 +23,9 @@ import {
   type OperationResult,
   type TxnOperation,
 } from "../commands.ts";
+import type { KeyState } from "../heads.ts";
 import { visibleLeaseIds } from "../leases.ts";
-import type { KeptChanges } from "../past.ts";
+import { type KeptChanges, keptChangesIn } from "../past.ts";
 import {
   type FindOptions,
   type FoundRange,
@@ -40,7 +41,7 @@ import { leasedKeys } from "../removal.ts";
 import { kvStateOf, NO_BYTES, rowKeys } from "../schema.ts";
 import { type KeySpan, keySpan, spanContains } from "../spans.ts";
 import { STAGED_ROWS } from "../staged.ts";
-import { type KeyState, type KvView, kvViewOf, rowSpanOf, valueAt } from "../stored.ts";
+import { type KvView, kvViewOf, rowSpanOf, valueAt } from "../stored.ts";
 import { type KvCaller, mayAccess } from "../tokens.ts";
 import { unlimitedRange } from "../txn.ts";
 import {
@@ -68,7 +69,6 @@ const PARTS_PER_GROUP = 4;
 /** The memory limit for caching items between the sizing pass and the encoding pass. The rest are read again. */
 const KEPT_BYTES_MAX = 16 * 1_024 * 1_024;
 const ITEM_BYTES = 160;
-const KEPT_CHANGES = "kv.changes";
 /** The protobuf field number of `TxnResponse.responses`. */
 const RESPONSES_FIELD = 3;
 const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 } as const;
@@ -289,10 +289,8 @@ export const largeRangeRead = answer(
     ...(range.revision === 0 ? [] : HISTORY_ROWS),
   ],
   function* (answering, { range, known, bytesMax = Infinity, header, encoding }) {
-    const { memory } = answering;
-    if (!memory.has(KEPT_CHANGES)) memory.set(KEPT_CHANGES, new Set());
     // A range without a limit has no next page, but may be scanned twice.
-    const kept = (range.limit > 0 ? memory.get(KEPT_CHANGES) : new Set()) as Set<KeptChanges>;
+    const kept = range.limit > 0 ? keptChangesIn(answering.memory) : new Set<KeptChanges>();
     const lister = keysOf(answering, range, { known, kept }, ETCD_METHODS.range, "kvs");
     const { runs, result } = yield* measure(answering, lister);
     if ((runs[0]?.[0]?.length ?? 0) > bytesMax) throw new KvFault("too-large");

@@ -9,14 +9,13 @@ import { type LargeRead, type ReadSteps, rowsUnder } from "../../paxos/services/
 import { prefixEnd } from "../../store/keys.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import type { KvEntry, KvFaultCode } from "../commands.ts";
+import { decodeKeyState, type KeyState } from "../heads.ts";
 import { type KeyMeta, kvStateOf, leaseIdIn, leaseRow, NO_BYTES, rowKeys } from "../schema.ts";
 import { STAGED_ROWS } from "../staged.ts";
 import {
   currentKeyState,
-  decodeKeyState,
   entryAt,
   isBulkDeleted,
-  type KeyState,
   type KvView,
   kvViewOf,
   rowSpanOf,

@@ -30,6 +30,7 @@ import {
 import { isSweepDue } from "../history.ts";
 import { WorkBudget } from "../range.ts";
 import { KV_FORMAT, type KvState, kvStateOf, rowKeys } from "../schema.ts";
+import { isRollingBack } from "../staged.ts";
 import { type KvView, kvViewOf, versionOfRevision } from "../stored.ts";
 import { type KvCaller, matchesToken, type StoredToken, tokenOf } from "../tokens.ts";
 import { Watches } from "../watches.ts";
@@ -271,7 +272,7 @@ export class RevisionStore {
     if (state === null) return false;
     const { removal } = state;
     const done = await Promise.all([
-      removal === null
+      removal === null || isRollingBack(state)
         ? null
         : this.command({ kind: "finish", revision: removal.revision }).catch(unlessFault),
       state.restore === null ? null : this.command({ kind: "restore-step" }),

@@ -15,7 +15,7 @@ import { type CommandResult, type PaxosService, prefixStripper } from "./service
 import type { View, ViewValue } from "./view.ts";
 
 /** Byte limit of one scan: the reply must fit in one frame. */
-const SCAN_BYTES_MAX = 4 * 1_024 * 1_024;
+export const SCAN_BYTES_MAX = 4 * 1_024 * 1_024;
 const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 export const userKeyOf = prefixStripper("kv/key/");
 type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read" | "kv.scan">;

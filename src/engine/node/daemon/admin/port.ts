@@ -29,7 +29,7 @@ import { ALIVE, healthAnswer } from "../../../http/health.ts";
 import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../../http/metrics.ts";
 import { type HttpAnswer, type HttpHandler, jsonAnswer } from "../../../http/types.ts";
 import { type CallReplica, handleKvRequest, KV_PATH } from "../../../kv/api/routes.ts";
-import { importStep, restoreStep } from "../../../kv/etcd/import-route.ts";
+import { recordStep, restoreStep } from "../../../kv/etcd/restore-routes.ts";
 import {
   createToken,
   listTokens,
@@ -201,8 +201,8 @@ export function adminView(parts: DaemonState): AdminView {
           .requireServices()
           .etcd.forAdmin(({ store }) => rotateToken(store, name, finish ? null : random(32)))
           .then(logToken(finish ? "old secret ended" : "rotated")),
-      "POST /store/import": ({ body }) =>
-        parts.requireServices().etcd.forAdmin(({ store }) => importStep(store, body.command)),
+      "POST /store/record": ({ body }) =>
+        parts.requireServices().etcd.forAdmin(({ store }) => recordStep(store, body)),
       "POST /store/restore": ({ body }) =>
         parts.requireServices().etcd.forAdmin(({ store }) => restoreStep(store, body.command)),
       "POST /tokens/revoke": ({ body }) =>
