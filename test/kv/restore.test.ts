@@ -276,10 +276,9 @@ test("an import is refused if the store has a key at its beginning, or at its sw
   const bench = new Bench().upgraded().finalized();
   for (const command of [beginRestore(1n, "a/"), stageEntries(1n, [savedEntry("a/1")]), put("b")])
     bench.run(command);
-  expect([faultOf(bench, switchOf(1n, 1)), faultOf(bench, beginRestore(2n, "a/"))]).toEqual([
-    "not-empty",
-    "not-empty",
-  ]);
+  expect(faultOf(bench, switchOf(1n, 1))).toBe("not-empty");
+  expect(bench.run(beginRestore(2n, "a/"))).toMatchObject({ more: true });
+  expect(faultOf(bench, beginRestore(2n, "a/"))).toBe("not-empty");
   expect(listed(bench)).toEqual(["b= 2 2 1"]);
 });
 

@@ -91,7 +91,6 @@ function step(draft: ProposalDraft): KvResult {
 
 /** An import gives its keys old revisions and leases, which would mislead the clients of other keys. */
 function mustHaveNoKeys(draft: ProposalDraft): void {
-  draft.awaitRemoval();
   const keys = replicatedKeys.kv(NO_BYTES);
   const [first] = draft.view.range(keys, prefixEnd(keys));
   if (first !== undefined) throw new KvFault("not-empty");
@@ -104,12 +103,15 @@ function begin(
 ): KvResult {
   if (sourceRevision > REVISION_MAX || (comparedAt ?? 0) > draft.state.revision)
     throw new KvFault("bad-import");
-  if (comparedAt === null) mustHaveNoKeys(draft);
   if (draft.term.isTight) throw new KvFault("no-room");
   if (draft.state.restore !== null) {
     drop(draft);
     draft.isRemovalAwaited = true;
     return done(draft, true);
+  }
+  if (comparedAt === null) {
+    draft.awaitRemoval();
+    mustHaveNoKeys(draft);
   }
   leaderRestoreOf(draft).heardMs = draft.term.monotonicMs;
   const fresh = { keyCount: 0, leaseCount: 0, isDropped: false, switched: null };

@@ -1,12 +1,14 @@
 /**
  * The experiment `etcd-patroni`: Patroni keeps its lock on three nodes, for a PostgreSQL primary and a replica. The primary
  * must outlast the death of Cairn's leader. Then it is killed with its Patroni, and the replica must take over.
+ * After a switchover, the new primary must outlast a rollback of Patroni's prefix.
  * `patroni` and PostgreSQL's programs must be on the path. Root runs them as `postgres`.
  */
 import { deepStrictEqual } from "node:assert";
 import { chmodSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
+import { backup, create, quickRepository } from "../../backup/backups.ts";
 import { emptyFolder } from "../../cli/run-cairn.ts";
 import { Cluster, killProcesses } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
@@ -55,6 +57,12 @@ async function startMember(folder: string, name: string, hosts: readonly string[
     ).trim();
   return {
     sql,
+    ask: (method: string, route: string, body: object) =>
+      fetch(`http://127.0.0.1:${api}${route}`, {
+        method,
+        body: JSON.stringify(body),
+        proxy: false,
+      }),
     answers: (query: string, wanted: string) =>
       eventually(
         () => sql(query),
@@ -108,8 +116,38 @@ export async function runPatroni(): Promise<string[]> {
   deepStrictEqual([await holder(), await second.sql(ROWS)], ["second", "101"]);
   await using again = await startMember(folder.path, "third", hosts);
   await again.answers(ROWS, "101");
+
+  const repository = await quickRepository(join(folder.path, "backups"));
+  await create(live, repository);
+  await eventually(
+    () => second.ask("POST", "/switchover", { leader: "second", candidate: "third" }),
+    ({ ok }) => ok,
+    WITHIN_MS,
+  );
+  await again.answers(PRIMARY, "t");
+  await second.answers(PRIMARY, "f");
+  await again.ask("PATCH", "/config", { loop_wait: 1 });
+  const loopWait = async () =>
+    JSON.parse((await live.run("kv", "get", "/service/shop/config")).stdout).loop_wait;
+  const mistake = await loopWait();
+  const only = ["--only", "kv:/service/shop/", "--yes", "--cluster", live.bench.data];
+  const rolled = await backup(["restore", repository, ...only]);
+  deepStrictEqual(rolled.status, 0, rolled.stderr);
+  await Bun.sleep(1_000 * TTL_SECONDS);
+  deepStrictEqual(
+    [
+      mistake,
+      await loopWait(),
+      await holder(),
+      await again.sql(PRIMARY),
+      await second.sql(PRIMARY),
+    ],
+    [1, 2, "third", "t", "f"],
+  );
+  deepStrictEqual(again.log().match(/demot.*/i), null);
   return [
     `the primary kept its lock for ${1.5 * TTL_SECONDS} s after Cairn's leader ${leader} was killed`,
     `the replica took writes ${seconds} s after the primary was killed, with a ttl of ${TTL_SECONDS} s, and a new replica follows it`,
+    "after a switchover, a rollback took a setting back, and the primary kept its lock",
   ];
 }

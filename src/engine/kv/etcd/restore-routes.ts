@@ -33,7 +33,8 @@ function commandIn(base64: string, kinds: readonly string[]): KvCommand {
 type StepResult = { readonly revision: number; readonly more: boolean };
 
 const HINTS: Partial<Record<KvFaultCode, string>> = {
-  "not-empty": "`cairn kv list` shows what the store has; move or delete those keys, or import into a new cluster",
+  "not-empty":
+    "`cairn kv list` shows what the store has; move or delete those keys, or import into a new cluster",
   "not-finalized": "nothing has changed; finish the upgrade, and run the command again",
   "restore-lost": "no key has changed; run the command again, while no other restore runs",
   "restore-compacted": "no key has changed; run the command again",
