@@ -46,8 +46,6 @@ export class Stuck extends Error {}
 export class Site {
   readonly name: string;
   style: Style;
-  /** A watched copy is named after its target's first address, so the manual keeps that in its place. */
-  firstCopyAddress: string | undefined;
   /** A prepared cluster has the log's key only on its primary, and a restore keeps it so. */
   readonly hasOneLogKey: boolean;
   hasTls = false;

@@ -127,7 +127,7 @@ export function teller({ logLine, options }: AnyContext, line: WatchedLine): Wat
         const text = `failed, and will be tried again: ${escapeLine(error.message)}`;
         if (loneStore !== undefined && error instanceof ConnectError) {
           logLine(
-            `if ${quoteIfUnsafe(loneStore)} is one of several nodes, name them all with commas between them, this one first; the copy then goes on through another`,
+            `if ${quoteIfUnsafe(loneStore)} is one of several nodes, name them all with commas between them; the copy then goes on through another`,
           );
           loneStore = undefined;
         }

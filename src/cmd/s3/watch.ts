@@ -49,7 +49,7 @@ export type WatchRequest = Pick<WatchPlan, "filter" | "keeps" | "deletesExtra" |
 
 /** Names the subscription after its target, which `cairn status` then shows. */
 export function subscriptionName({ from, to }: Pick<WatchRequest, "from" | "to">): string {
-  // Only the first address counts, so that a line can be given more of them.
+  // Another store is known only by its first address, so that a line can be given more of them.
   const [store] = to.store?.split(",") ?? [];
   const places = JSON.stringify([folderOf(from).prefix, store ?? null, folderOf(to)]);
   const host = store?.replace(/^\w+:\/\//, "").concat("-") ?? "";

@@ -178,6 +178,7 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): RowMaskRule | null {
     case "webhook":
     case "subscription":
     case "listener":
+    case "watermarks":
       return null;
   }
 }

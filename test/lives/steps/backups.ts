@@ -68,10 +68,8 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
   for (const [name, bucket] of life.notes.buckets) bucket.isSite = isSiteAfter(life, backup, name);
   for (const [place, candidates] of later.objects) {
     const saved = life.notes.objects.get(place) ?? [null];
-    // The second site sends what is newer than the backup, and deleted objects may reappear.
-    const sent = candidates.flatMap((each) =>
-      each ? [{ ...each, isStandard: false }] : [null, ...saved],
-    );
+    // The second site sends the writes and deletions that are newer than the backup.
+    const sent = candidates.map((each) => each && { ...each, isStandard: false });
     life.notes.objects.set(place, west && bucketOf(place) === "docs" ? sent : saved);
   }
   for (const name of life.notes.images.keys())

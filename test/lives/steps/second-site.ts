@@ -21,8 +21,7 @@ export async function startCopies({ east }: Life, west: Site): Promise<void> {
   for (const [from, to] of directions) {
     const cluster = from.machines.map((machine) => from.url("admin", machine)).join();
     const addresses = to.machines.map((machine) => to.url("s3", machine).slice("http://".length));
-    to.firstCopyAddress ??= addresses[0];
-    const nodes = [...new Set([to.firstCopyAddress, ...addresses])].join();
+    const nodes = addresses.join();
     await east.must(`key=$(CAIRN_CLUSTER=${to.url("admin")} root_key)`);
     const variables = `CAIRN_CLUSTER=${cluster} AWS_ACCESS_KEY_ID="\${key%:*}" AWS_SECRET_ACCESS_KEY="\${key#*:}"`;
     await east.must(

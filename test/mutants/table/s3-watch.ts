@@ -10,6 +10,7 @@ const caughtBy =
   });
 const bug = caughtBy("guards");
 const siteBug = caughtBy("second-site");
+const deletionBug = caughtBy("deletions");
 const loss = (name: string, ...edits: Edit[]): Mutant =>
   caughtBy("disasters")(name, "no acknowledged object vanishes", ...edits);
 
@@ -48,7 +49,10 @@ export const watchMutants: readonly Mutant[] = [
     "return «rivalMs !== undefined && writtenMs <= rivalMs» ?",
     'reason === "gap" || (rivalMs !== undefined && writtenMs <= rivalMs)',
   ]),
-  loss("equal-etag-is-same-write", ["«target.writtenMs <= last.timeMs»", "true"]),
+  caughtBy("verdict")("equal-etag-is-same-write", "keeps its rules", [
+    "«target.writtenMs <= last.timeMs»",
+    "true",
+  ]),
   loss("first-comparison-destroys", [
     'if (reason === "first") return «unlessAccepted»;',
     '"follow"',
@@ -69,7 +73,34 @@ export const watchMutants: readonly Mutant[] = [
     "«storedMsOf(has) <= storedMsOf(note)»",
     "true",
   ]),
-  siteBug("check-revives", "undoes no deletion", ['«facts.reason !== "check"») return', "true"]),
+  caughtBy("verdict")("check-revives", "keeps its rules", ['|| «reason === "check"» ||', "false"]),
+  deletionBug("restore-revives", "gets the deletions", ["hasHad = «wasReceived» ||", "false"]),
+  deletionBug("unsent-counts-as-deleted", "never arrived is sent", [
+    "«stamp < this.stored»",
+    "true",
+  ]),
+  deletionBug("replay-revives", "gets the deletions", [
+    "«await this.watermark.isReplay(change.stamp)»",
+    "false",
+  ]),
+  deletionBug("new-change-is-replay", "all put back", [
+    "«versionOf(stamp) < Number(this.tie.source.history)»",
+    "true",
+  ]),
+  deletionBug("watermark-falls", "is interrupted", [
+    "«versionOf(next.stamp) < rows.history()»",
+    "false",
+  ]),
+  deletionBug("watermark-ignores-options", "other options", ["«terms»}`;", "0"]),
+  deletionBug("relayed-deletion-undone", "no comparison undoes", [
+    '«head[BEHIND_HEADER] === "true"»',
+    "false",
+  ]),
+  deletionBug("refill-revives", "a refill does not", ["«source?.isRecentEcho !== true»", "true"]),
+  deletionBug("moved-site-is-new", "at another address", [
+    "«await findMoved(source, target)»",
+    "null",
+  ]),
   siteBug("refill-meets-deletion", "has deleted nothing", [
     '«reason === "change"» && last',
     "true",
@@ -90,7 +121,7 @@ export const watchMutants: readonly Mutant[] = [
     '""',
   ]),
   siteBug("sent-object-stays", "a deletion reaches", ["«isSent === true») return", "false"]),
-  siteBug("ring-returns-stale", "in a ring", ['«outbox === "elsewhere"»', "false"]),
+  siteBug("ring-returns-stale", "in a ring", ['«head[ELSEWHERE_HEADER] === "true"»', "false"]),
   siteBug("other-mark-ignored", "later write waits too", [
     'if («origin === "other"») return unlessAccepted;',
     "false",
@@ -108,7 +139,7 @@ export const watchMutants: readonly Mutant[] = [
     "false",
   ]),
   siteBug("restored-site-rolls-back-both", "copied both ways", [
-    '«isReaderOfOther(copy?.reader ?? "", peer.history)»',
+    'if («isReaderOfOther(copy?.reader ?? "", peer.history)»)',
     "false",
   ]),
   siteBug("seal-covers-no-name", "has renamed", [

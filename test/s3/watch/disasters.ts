@@ -65,6 +65,7 @@ class Run implements Disposable {
       if (this.below(2) === 0) this.restores.set(site, site.backUp());
     }
     if (this.copies.length === 2) await this.restoreObjects(this.pick(this.sites));
+    if (this.mirrors) await this.restoreAfterDeletions(this.pick(this.sites));
   }
 
   [Symbol.dispose](): void {
@@ -237,6 +238,33 @@ class Run implements Disposable {
         ...this.context,
         ...saved.map(({ value }) => etagOf(value)),
       ]);
+  }
+
+  /** A site is backed up, at times with changes that wait. What is deleted afterwards must stay so when it is restored. */
+  private async restoreAfterDeletions(site: Site): Promise<void> {
+    this.story.push(`restore ${site.bucket} after deletions`);
+    const stopped = this.copies.filter(() => this.below(2) === 0);
+    for (const copy of stopped) copy.kill();
+    for (const key of KEYS) await this.write(this.pick(this.sites), key);
+    const restore = site.backUp();
+    for (const copy of stopped) await this.restart(copy);
+    await this.rest();
+    const deleted = KEYS.filter(() => this.below(3) > 0);
+    for (const key of deleted) await this.write(this.pick(this.sites), key, true);
+    await this.rest();
+    const names = () => this.sites.map((each) => ownKeysOf(each).map(([key]) => key));
+    const expected = names();
+    const late = this.pick(this.copies);
+    late.kill();
+    restore();
+    for (const etag of this.missing()) this.owed.delete(etag);
+    this.isRough = true;
+    await turns(this.below(400));
+    for (const copy of this.copies) copy.passHour();
+    await turns(this.below(200));
+    await this.restart(late);
+    await this.calm();
+    expect([...this.context, names()]).toEqual([...this.context, expected]);
   }
 
   private async empty(site: Site): Promise<void> {

@@ -13,6 +13,12 @@ const LAYOUTS = {
     [1, 2],
     [2, 0],
   ],
+  "in a row of three": [
+    [0, 1],
+    [1, 0],
+    [1, 2],
+    [2, 1],
+  ],
 };
 export const LAYOUT_NAMES = Object.keys(LAYOUTS);
 const OWN_KEYS = ["a", "b", "c"];
@@ -70,6 +76,16 @@ export async function runSeed(seed: number, layout: string): Promise<void> {
         }
       }
       if (step % 3 === 0) copy.passHour();
+      if (step === 0) {
+        // A deletion is held up on its way, while the other copies compare their listings.
+        copy.kill();
+        await site.user("DELETE", key);
+        expected.set(key, null);
+        await turns(below(100));
+        for (const each of copies) each.passHour();
+        await turns(below(200));
+        await copy.start();
+      }
       await turns(below(40));
     }
     for (const copy of copies) copy.link = () => ({ turns: 0 });

@@ -11,6 +11,7 @@ import { placeId } from "../../../src/engine/client/watch/marks.ts";
 import { HeldObject } from "../../../src/engine/client/watch/pair.ts";
 import { Watch } from "../../../src/engine/client/watch/watch.ts";
 import { Future } from "../../../src/engine/host/task.ts";
+import { RELEASE_FORMAT } from "../../../src/engine/paxos/cluster/finalized.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { findBucket } from "../../../src/engine/s3/api/call.ts";
 import { identityOf } from "../../../src/engine/s3/metadata/feed/copies.ts";
@@ -62,6 +63,9 @@ export class Site extends Bench {
   }
 
   private createBucket(): void {
+    const format = Uint8Array.of(RELEASE_FORMAT);
+    const finalized = { op: "put", key: replicatedKeys.serviceFormat("cluster"), value: format };
+    addToOverlay(this.master.layer, this.master.version, [finalized]);
     this.beforeCommit();
     const settings = { isPublic: false, settings: null, lock: null };
     this.master.run({ kind: "create-bucket", by: "", bucket: this.bucket, ...settings });

@@ -15,7 +15,11 @@ function combinations(choices: Record<string, readonly unknown[]>): object[] {
   );
 }
 
-const SOURCES = [null, ...combinations({ etag: ["s"], writtenMs: TIMES, isEcho: BOTH })];
+const SOURCES = [
+  null,
+  ...combinations({ etag: ["s"], writtenMs: TIMES, isEcho: BOTH, isRecentEcho: [false] }),
+  { etag: "s", writtenMs: 20, isEcho: true, isRecentEcho: true },
+];
 const TARGETS = [
   null,
   ...combinations({
@@ -51,7 +55,8 @@ function* allFacts(): Generator<Facts> {
     const found = combinations({
       difference: hasBoth ? ["none", "attributes", "headers", "data"] : ["data"],
       isSourceLater: hasBoth && source.writtenMs === 20 ? BOTH : [hasBoth && source.writtenMs > 20],
-      outbox: [null, "empty", "waiting", "elsewhere"],
+      outbox: [null, "empty", "waiting", "behind", "elsewhere"],
+      wasReceived: target === null ? BOTH : [false],
     });
     for (const each of found)
       for (const options of OPTIONS)
@@ -122,7 +127,22 @@ const RULES: Record<string, (facts: Facts, verdict: Verdict) => boolean> = {
   "only a change can meet a deletion in the target": (facts, verdict) =>
     verdict !== "revive" || (facts.reason === "change" && facts.target === null),
   "the table asks once, and never on the common path": ({ outbox, source, reason }, verdict) =>
-    verdict !== "ask" || (outbox === null && (source.isEcho || reason === "check")),
+    verdict !== "ask" || (outbox === null && (source.isEcho || ["check", "gap"].includes(reason))),
+  "a comparison brings back nothing that the target has had, while a deletion may be on its way": (
+    { target, last, reason, outbox, wasReceived },
+    verdict,
+  ) =>
+    target !== null ||
+    last !== null ||
+    outbox === "empty" ||
+    !(reason === "check" || (reason === "gap" && wasReceived)) ||
+    !WRITES.includes(verdict),
+  "a comparison brings what the target has never had": (facts, verdict) =>
+    facts.source?.isEcho !== false ||
+    facts.target !== null ||
+    facts.wasReceived ||
+    facts.reason === "check" ||
+    ["ask", "follow", "revive"].includes(verdict),
   "the source's later object always reaches its own earlier copy": (facts, verdict) =>
     facts.target?.origin !== "source" ||
     !(facts.source?.writtenMs > 20 && facts.difference === "data" && facts.overwrites) ||

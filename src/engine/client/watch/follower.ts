@@ -16,6 +16,7 @@ import { type Conflict, type Finding, Pair, type PairPlan } from "./pair.ts";
 import { mustBeUnchanged, StartOver, type WatchedPlace } from "./place.ts";
 import { type FeedChange, hasS3Code } from "./subscription.ts";
 import type { Tie } from "./tie.ts";
+import { Watermark } from "./watermark.ts";
 
 const ACK_EVERY_MS = 1_000;
 /** How often a copy with nothing new shows that it still runs. */
@@ -47,7 +48,10 @@ export type WatchNews =
   /** `name` is null if no single name has failed. */
   | { readonly kind: "failing"; readonly name: string | null; readonly error: EngineError };
 
-export type FollowerPlan = Omit<PairPlan, "source" | "target" | "onConflict" | "onFinding"> & {
+export type FollowerPlan = Omit<
+  PairPlan,
+  "source" | "target" | "watermark" | "onConflict" | "onFinding"
+> & {
   readonly filter: NameFilter;
   readonly clock: Clock;
   /** The most names that are held at once. */
@@ -62,6 +66,7 @@ export class Follower {
   private readonly ended = new AbortController();
   private readonly abort = (error: unknown): void => this.ended.abort(error);
   private readonly signal: AbortSignal;
+  private readonly watermark: Watermark;
   private readonly pair: Pair;
   private readonly backlog: Backlog;
   /** Every change before this is done, or is in the backlog. */
@@ -77,8 +82,10 @@ export class Follower {
     this.tie = tie;
     this.filter = withoutOwnObjects(plan.filter);
     this.signal = AbortSignal.any([plan.signal, this.ended.signal]);
+    this.watermark = new Watermark(tie, plan.headers);
     this.pair = new Pair({
       ...plan,
+      watermark: this.watermark,
       source: tie.source,
       target: tie.target,
       signal: this.signal,
@@ -100,6 +107,7 @@ export class Follower {
     const { signal, abort, tie } = this;
     this.follow().catch(abort);
     this.every(ACK_EVERY_MS, () => this.acknowledge()).catch(abort);
+    this.every(ACK_EVERY_MS / 2, () => this.watermark.save()).catch(abort);
     this.every(TARGET_CHECK_MS, () => mustBeUnchanged(tie.target)).catch(abort);
     this.retryDropped().catch(abort);
     this.checkPeriodically().catch(abort);
@@ -120,7 +128,7 @@ export class Follower {
     const state = JSON.stringify([since.position, failure, left]);
     const atMs = clock.nowMs();
     if (this.saved.state !== state || atMs >= this.saved.atMs + REPORT_EVERY_MS) {
-      await subscription.acknowledge(since.position, failure, left);
+      this.watermark.due = await subscription.acknowledge(since.position, failure, left);
       this.saved = { state, atMs };
     }
     if (error === null || since.position === null) return;
@@ -175,6 +183,7 @@ export class Follower {
       const name = change.key.slice(source.prefix.length);
       const isWatched = change.key.startsWith(source.prefix) && this.filter.accepts(name);
       if (!isWatched || this.pair.marks.isEcho(name, change.via)) continue;
+      if (change.stamp !== undefined && (await this.watermark.isReplay(change.stamp))) continue;
       // The cursor waits just before a failing change, so that `status` and a skip mean that one.
       const isPlaced = !hasGap && change.position !== undefined;
       const since = isPlaced ? { order: order + at, position: change.position } : start;
@@ -193,7 +202,8 @@ export class Follower {
     // A restore shows as a gap.
     await mustBeUnchanged(source);
     if (this.failure === null) tell({ kind: "comparing" });
-    const reason = since.order === 0 ? this.tie.reason : "gap";
+    const isOpening = since.order === 0 && !(await this.watermark.hasPassedStart(since.position));
+    const reason = isOpening ? this.tie.reason : "gap";
     const extras: string[] = [];
     let found = 0;
     for await (const [entry, existing] of pairsOf(

@@ -5,9 +5,11 @@
 import { EngineError } from "../../base/errors.ts";
 import { unreachable } from "../../base/invariant.ts";
 import {
+  BEHIND_HEADER,
   COPIES_BACK_HEADER,
   ELSEWHERE_HEADER,
   MARK_HEADER,
+  STAMP_HEADER,
   UNSENT_HEADER,
   UNSENT_PARAMETER,
   WRITTEN_HEADER,
@@ -35,6 +37,7 @@ import {
 } from "./place.ts";
 import { SourceNote } from "./source-note.ts";
 import { type Facts, type TargetObject, type Verdict, verdictOf } from "./verdict.ts";
+import type { Watermark } from "./watermark.ts";
 
 /** What has lost against the other site, and its name in the target's folder of kept objects. */
 export type Conflict = {
@@ -50,6 +53,7 @@ export type PairPlan = Pick<CopyPlan, "keeps" | "deletesExtra" | "signal" | "rep
   Pick<UploadTarget, "headers"> & {
     readonly source: WatchedPlace;
     readonly target: WatchedPlace;
+    readonly watermark: Watermark;
     /** The policy for the start, for each page of a listing, and for each part of a large object. */
     readonly retry: RetryPolicy;
     /** The ID of a new source that the operator wants the target to follow. */
@@ -116,11 +120,13 @@ export class Pair {
         etag: bareEtagOf(wants),
         writtenMs: Number(wants[WRITTEN_HEADER]),
         isEcho: this.marks.isEcho(name, viaOf(wants)),
+        isRecentEcho: new Marks(target, source).originOf(name, wants) === "source",
       },
       target: has && (await this.targetObjectOf(name, has)),
       difference: isAlike ? ofAlike : ofUnlike,
       isSourceLater: both !== null && isLater(both.wants, both.has),
       outbox: null,
+      wasReceived: false,
       deletesExtra,
       overwrites,
       isAccepted: acceptedSource === this.marks.ownId,
@@ -133,13 +139,16 @@ export class Pair {
 
   private async act(sight: Sight, verdict: Verdict): Promise<void> {
     const { name, wants, has, facts } = sight;
-    const { target, report, onConflict } = this.plan;
+    const { target, watermark, report, onConflict } = this.plan;
     const to = objectIn(target, name);
     switch (verdict) {
       case "none":
         return;
-      case "ask":
-        return this.act(sight, verdictOf({ ...facts, outbox: await this.outboxOf(name) }));
+      case "ask": {
+        const outbox = await this.outboxOf(name);
+        const wasReceived = await watermark.covers(Number(wants?.[STAMP_HEADER]));
+        return this.act(sight, verdictOf({ ...facts, outbox, wasReceived }));
+      }
       case "wait":
         throw newerInTarget(to);
       case "hold":
@@ -210,6 +219,7 @@ export class Pair {
     const query = { [UNSENT_PARAMETER]: prefix + name };
     const head = await client.headersOf({ method: "HEAD", path, query });
     if (head[UNSENT_HEADER] !== "false") return "waiting";
+    if (head[BEHIND_HEADER] === "true") return "behind";
     return head[ELSEWHERE_HEADER] === "true" ? "elsewhere" : "empty";
   }
 

@@ -2,14 +2,16 @@
  * The client of a named subscription to a bucket's changes (docs/design/changes.md).
  */
 import { fromUtf8 } from "../../base/bytes.ts";
+import { WATERMARK_HEADER } from "../../s3/metadata/feed/copies.ts";
 import type { NumberedChange } from "../../s3/metadata/feed/read.ts";
 import { FAILURE_LENGTH_MAX, type Subscriber } from "../../s3/metadata/feed/schema.ts";
 import { HttpRefusal, rejectHtmlBody } from "../retry.ts";
-import type { S3Client } from "../s3.ts";
+import type { S3Client, S3ClientRequest } from "../s3.ts";
 
 /** Below the minute after which proxies commonly end a silent request. */
 const WAIT_S = 20;
 
+type Query = Readonly<Record<string, string | null>>;
 type CopyPurpose = NonNullable<Subscriber["copy"]>;
 
 export type FeedChange = Pick<
@@ -19,6 +21,8 @@ export type FeedChange = Pick<
   readonly via: readonly string[];
   /** The position just before it. */
   readonly position?: string;
+  /** A node of 0.10.0 does not tell it. */
+  readonly stamp?: number;
 };
 
 /** The refused keys of a comparison: their number, the first, and the position after that comparison. */
@@ -86,33 +90,35 @@ export class Subscription {
     return storedId === id && Number(storedSeq) > Number(seq);
   }
 
-  /** Stores the cursor, unless `position` is null, and the reason why it is held up. */
+  /** Stores the cursor, unless `position` is null, and the reason why it is held up. Returns its watermark, if it has one. */
   async acknowledge(
     position: string | null,
     failure: string,
     left: LeftKeys | null,
-  ): Promise<void> {
-    await this.send("POST", {
+  ): Promise<number | null> {
+    const request = this.requestOf("POST", {
       position,
       failure: failure.slice(0, FAILURE_LENGTH_MAX).toWellFormed(),
       ...(left && { left: String(left.count), key: left.key, "skip-to": left.position }),
     });
+    const watermark = (await this.client.headersOf(request))[WATERMARK_HEADER];
+    return watermark === undefined ? null : Number(watermark);
   }
 
   async delete(): Promise<void> {
     await this.send("DELETE", {});
   }
 
-  private send(
-    method: string,
-    given: Readonly<Record<string, string | null>>,
-    workMs = 0,
-  ): Promise<Uint8Array> {
+  private send(method: string, given: Query, workMs = 0): Promise<Uint8Array> {
+    return this.client.bytes({ ...this.requestOf(method, given), workMs });
+  }
+
+  private requestOf(method: string, given: Query): S3ClientRequest {
     const all = { "cairn-subscription": this.name, reader: this.reader, ...given };
     // A gateway refuses an unknown parameter without a value.
     const query = Object.fromEntries(
       Object.entries(all).flatMap(([name, value]) => (value ? [[name, value]] : [])),
     );
-    return this.client.bytes({ method, path: this.bucket, query, workMs });
+    return { method, path: this.bucket, query };
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Ties a watched copy to the two buckets that are at its addresses now, and takes their subscription.
  */
-import { randomUUID } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { EngineError } from "../../base/errors.ts";
 import {
   HISTORY_HEADER,
@@ -12,12 +12,15 @@ import {
   readerOf,
 } from "../../s3/metadata/feed/copies.ts";
 import type { Reason } from "./evidence.ts";
+import { placeId } from "./marks.ts";
 import { firstKeyOf, openPlace, type PlaceAddress, type WatchedPlace } from "./place.ts";
-import { Subscription } from "./subscription.ts";
+import { type ChangePage, Subscription } from "./subscription.ts";
+import { watchersOf } from "./watchers.ts";
 
 /** The reasons that a reader's ID begins with, so that they outlast a restart in the middle of their comparison. */
 const STORED_REASONS = ["first", "refill"] as const;
 const NAME_HASH_LENGTH = 8;
+const PROCESS_ID_BYTES = 8;
 
 export type TiePlan = {
   readonly source: PlaceAddress;
@@ -41,6 +44,9 @@ export type Tie = {
   /** The usual name, if it belongs to a copy to another bucket and this one has just got a name of its own. */
   readonly takenName: string | null;
 };
+
+/** A subscription, and the page at its cursor if it exists. */
+type Found = readonly [Subscription, ChangePage | null];
 
 /** Creates the subscription, or takes it over. `before` is the tie that this process had until now. */
 export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
@@ -72,21 +78,27 @@ export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
   const own = new Subscription(source.client, source.bucket, ownName(plan.name, identity));
   const ofOwn = plan.isPulled ? await own.peek() : null;
   const isNameTaken = plan.isPulled && isOthers && ofOwn === null;
-  const [subscription, stored] = isNameTaken || ofOwn !== null ? [own, ofOwn] : [usual, ofUsual];
+  const named: Found = isNameTaken || ofOwn !== null ? [own, ofOwn] : [usual, ofUsual];
+  const moved = named[1]?.copy?.target === identity ? null : await findMoved(source, target);
+  const [former, stored] = moved ?? named;
   const { target: storedTarget = identity, reader = "" } = stored?.copy ?? {};
   const isNewTarget = storedTarget !== identity || isReaderOfOther(reader, target.history);
   const unfinished = STORED_REASONS.find((each) => stored?.hasGap && reader.includes(each));
   const reason = stored === null ? "first" : isNewTarget ? "refill" : (unfinished ?? "gap");
+  // A restored target is compared anyway, so its subscription can take the name of its new address.
+  const subscription = isNewTarget ? named[0] : former;
+  const processId = placeId(target) + randomBytes(PROCESS_ID_BYTES).toHex();
   const purpose = {
     prefix: source.prefix,
     target: identity,
-    reader: readerOf(target.history, reason + randomUUID() + REPORTING_READER, reader),
+    reader: readerOf(target.history, reason + processId + REPORTING_READER, reader),
     terms: Bun.SHA256.hash(JSON.stringify([identity, plan.terms]), "hex"),
   };
   // An empty target may have replaced the one that the cursor describes. Other terms reset the cursor.
   if (isNewTarget || (before === null && (await firstKeyOf(target)) === null))
     await subscription.take({ ...purpose, terms: "reset" });
   await subscription.take(purpose);
+  if (former !== subscription) await former.delete();
   return {
     source,
     target,
@@ -95,6 +107,18 @@ export async function tieUp(plan: TiePlan, before: Tie | null): Promise<Tie> {
     reason,
     takenName: isNameTaken ? plan.name : null,
   };
+}
+
+/** The subscription by which the source has copied to this very target, at whatever address. Its reader names the target. */
+async function findMoved(source: WatchedPlace, target: WatchedPlace): Promise<Found | null> {
+  if (target.identity === null) return null;
+  for (const name of (await watchersOf(source)).names) {
+    const subscription = new Subscription(source.client, source.bucket, name);
+    const page = await subscription.peek();
+    if (page?.copy?.prefix === source.prefix && page.copy.reader.includes(placeId(target)))
+      return [subscription, page];
+  }
+  return null;
 }
 
 const ownName = (name: string, identity: string): string =>

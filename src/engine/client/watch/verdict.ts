@@ -20,15 +20,20 @@ export type TargetObject = Written & {
 };
 
 export type Facts = Evidence & {
-  /** `isEcho` means that the source has got its object from the target. */
-  readonly source: (Written & { readonly isEcho: boolean }) | null;
+  /** `isEcho` means that the source has got its object from the target, and `isRecentEcho` since that one's last restore. */
+  readonly source: (Written & { readonly isEcho: boolean; readonly isRecentEcho: boolean }) | null;
   readonly target: TargetObject | null;
   /** The greatest difference. `attributes` are tags and locks, and a missing object differs in `data`. */
   readonly difference: "none" | "attributes" | "headers" | "data";
   /** Both have an object, and the source's is the later write. Both directions agree on that. */
   readonly isSourceLater: boolean;
-  /** What the target says of its changes of this name, or null until the table has asked. */
-  readonly outbox: "empty" | "waiting" | "elsewhere" | null;
+  /**
+   * What the target says of its changes of this name, or null until the table has asked. It is `behind` if its
+   * copy to the source has a comparison or a third site's change ahead, and `elsewhere` if it only has others.
+   */
+  readonly outbox: "empty" | "waiting" | "behind" | "elsewhere" | null;
+  /** The target's watermark covers the source's object. It comes with `outbox`. */
+  readonly wasReceived: boolean;
   readonly deletesExtra: boolean;
   readonly overwrites: boolean;
   /** The operator has named this source with `--new-source`. */
@@ -67,7 +72,8 @@ export function verdictOf(facts: Facts): Verdict {
   if (difference === "attributes") return onReturn(facts) ?? "amend";
   if (target !== null && isUnsent(facts, target) && !facts.isSourceLater) return "wait";
   // A target that is filled again has lost its own objects, and its changes wait for their return.
-  const objection = reason === "refill" && facts.last === null ? null : onReturn(facts);
+  const isRefill = reason === "refill" && facts.last === null;
+  const objection = onAbsence(facts) ?? (isRefill ? null : onReturn(facts));
   if (objection !== null) return objection;
   if (target === null) return wasDeletedInTarget(facts) ? "revive" : "follow";
   const verdict = onObstacle(facts, target);
@@ -113,6 +119,18 @@ function wasReplacedInSource({ replaced, last }: Facts, target: TargetObject): b
     alike.some(({ writtenMs }) => writtenMs === target.writtenMs) ||
     target.writtenMs <= last.timeMs
   );
+}
+
+/**
+ * What speaks against a comparison's filling in an object that the target lacks, or null. If the target has
+ * had it, and its changes may be on their way to the source, then it has deleted it.
+ */
+function onAbsence({ source, target, reason, last, outbox, wasReceived }: Facts): Verdict | null {
+  if (target !== null || last !== null) return null;
+  if (reason !== "gap" && reason !== "check" && source?.isRecentEcho !== true) return null;
+  if (outbox === null) return "ask";
+  const hasHad = wasReceived || reason === "check" || source?.isEcho === true;
+  return hasHad && outbox !== "empty" ? "none" : null;
 }
 
 /**

@@ -17,7 +17,12 @@ import type { S3Call } from "./call.ts";
 import type { Visit } from "./entries/entry-point.ts";
 
 /** The operations that change nothing that a user has stored, although their method is not GET. */
-const READS: readonly string[] = ["Preflight", "SurveyAccess", "AcknowledgeChanges"];
+const READS: readonly string[] = [
+  "Preflight",
+  "SurveyAccess",
+  "AcknowledgeChanges",
+  "ExchangeWatermark",
+];
 const DELETES: readonly string[] = ["DeleteObject", "DeleteObjects", "AbortMultipartUpload"];
 /** The changes without an object in their path that are not an administrator's. */
 const WRITES: readonly string[] = ["PostObject", "AssumeRole"];

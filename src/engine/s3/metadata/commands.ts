@@ -33,6 +33,7 @@ import {
   subscriberRef,
   WEBHOOKS_MAX,
 } from "./feed/schema.ts";
+import { watermarkFields } from "./feed/watermarks.ts";
 import { identityWrites } from "./identities.ts";
 import { partList } from "./manifest.ts";
 import type { RowGuard } from "./rows.ts";
@@ -312,6 +313,8 @@ export const commands = messages({
   ],
   /** Removes some of the changes that no subscriber needs, or that lie before the newest `keptCount`. */
   "feed-trim": [64, { feeds: list(u53, SWEPT_COUNT_MAX), keptCount: u53 }],
+  /** Records how far a watched copy into the bucket has got. It needs `keepsWatermarks`. */
+  "set-watermark": [65, { ...inBucket, ...watermarkFields }],
 });
 
 export const rowGuard = struct({ key: bytes(2 * OBJECT_KEY_BYTES_MAX), digest: text(64) });

@@ -22,6 +22,8 @@ export const GC_QUEUE_FORMAT = 5;
 export const FIRST_RAISED_FORMAT = 3;
 /** The first format of the `cluster` service under which every member knows `encrypt-upload`. */
 const LATE_ENCRYPTION_FORMAT = 10;
+/** The same for `set-watermark`, which 0.10.0 lacks. */
+const WATERMARK_FORMAT = 10;
 
 export const FORMAT_KEY = replicatedKeys.serviceFormat("table");
 /** The codec of a format number. It must stay one byte, so that every release notices a newer format. */
@@ -45,6 +47,8 @@ export const clusterFormatIn = (rows: S3Rows): number =>
 /** Whether an upload can get its data key after it has begun. Each part then says how it was written. */
 export const encryptsUploadsLate = (rows: S3Rows): boolean =>
   clusterFormatIn(rows) >= LATE_ENCRYPTION_FORMAT;
+
+export const keepsWatermarks = (rows: S3Rows): boolean => clusterFormatIn(rows) >= WATERMARK_FORMAT;
 
 const wasRaised = (rows: S3Rows): boolean => s3FormatOf(rows) >= FIRST_RAISED_FORMAT;
 

@@ -461,6 +461,7 @@ export const prefixes = {
   webhook: prefixOf("W"),
   subscription: prefixOf("S"),
   listener: prefixOf("L"),
+  watermarks: prefixOf("M"),
   identity: prefixOf("I"),
   coding: prefixOf("K"),
   unconverted: prefixOf("U"),

@@ -15,6 +15,7 @@ import { isCommittable, MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, S3Command } from "./commands.ts";
 import { dateOf, decodeDated } from "./dated.ts";
 import { ALL_BUCKETS } from "./feed/schema.ts";
+import { setWatermark, watermarksKey } from "./feed/watermarks.ts";
 import {
   advanceCursors,
   dropSubscribers,
@@ -307,6 +308,7 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
       rows.delete(rowKeys.bucket(command.bucket));
       endSharesOf(rows, command.bucket);
       rows.delete(rowKeys.usage(bucket.id));
+      if (rows.has(watermarksKey(bucket))) rows.delete(watermarksKey(bucket));
       for (const name of SETTING_NAMES)
         configure(rows, { name: command.bucket, id: bucket.id }, { name, json: null });
       return {};
@@ -355,6 +357,9 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
     case "set-webhooks":
       setWebhooks(change, command);
       trail.record({ op: "configure", detail: "notification" });
+      return {};
+    case "set-watermark":
+      setWatermark(rows, bucket, command);
       return {};
     case "audit-start":
       if (rows.isLogRekor()) throw new LeaderRefusal("LogIsRekor");

@@ -12,7 +12,7 @@ export const OWNER_ID = "cairn";
 const OBJECT_SUBRESOURCES = `acl annotation attributes cairn-proof lambdaArn legal-hold renameObject
   restore retention select select-type tagging torrent`;
 const BUCKET_SUBRESOURCES = `abac accelerate analytics cairn-access cairn-audit cairn-grants cairn-skip cairn-usage cors
-  cairn-subscription delete encryption intelligent-tiering inventory lifecycle location logging
+  cairn-subscription cairn-watermark delete encryption intelligent-tiering inventory lifecycle location logging
   metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics
   notification object-lock ownershipControls policy policyStatus publicAccessBlock replication
   requestPayment session uploads versioning versions website`;

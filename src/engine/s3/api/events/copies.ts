@@ -1,37 +1,52 @@
 /**
  * The headers by which a gateway serves `s3 sync --watch`. Other clients never send or see them.
  */
+import type { Task } from "../../../host/task.ts";
 import {
+  BEHIND_HEADER,
   BUCKET_HEADER,
   COPIES_BACK_HEADER,
+  type CopyPeer,
   copiesToward,
   ELSEWHERE_HEADER,
   HISTORY_HEADER,
   hasUnsentChange,
   identityOf,
+  isBehind,
   isSentElsewhere,
   isUnsent,
   markIn,
   markOf,
   PEER_HEADER,
+  STAMP_HEADER,
   TRIAL_HEADER,
   UNSENT_HEADER,
   UNSENT_PARAMETER,
   WATCHER_COUNT_HEADER,
   WATCHERS_HEADER,
+  WATERMARK_HEADER,
   WRITTEN_HEADER,
   watcherNames,
 } from "../../metadata/feed/copies.ts";
 import { feedOf } from "../../metadata/feed/read.ts";
+import { watermarkOf } from "../../metadata/feed/watermarks.ts";
+import { keepsWatermarks } from "../../metadata/format.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
 import { S3Error } from "../../protocol/errors.ts";
+import type { S3Response } from "../../protocol/request.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
+import { NO_CONTENT } from "../objects/attributes.ts";
 
 const identityHeaders = (rows: S3Rows, bucket: Bucket): Record<string, string> => ({
   [BUCKET_HEADER]: identityOf(bucket),
   [HISTORY_HEADER]: String(rows.history()),
+});
+
+const peerOf = ({ headers }: S3Call, identity: string): CopyPeer => ({
+  identity,
+  history: headers.get(HISTORY_HEADER) ?? null,
 });
 
 function watcherHeaders(call: S3Call): Record<string, string> {
@@ -61,7 +76,10 @@ export function bucketHeadersForCopy(call: S3Call): Record<string, string> | nul
     ...(rows.isTrial() && { [TRIAL_HEADER]: "true" }),
     ...identityHeaders(rows, bucket),
     [ELSEWHERE_HEADER]: String(isSentElsewhere(rows, bucket, peer, key ?? "")),
-    ...(key !== undefined && { [UNSENT_HEADER]: String(hasUnsentChange(rows, bucket, peer, key)) }),
+    ...(key !== undefined && {
+      [UNSENT_HEADER]: String(hasUnsentChange(rows, bucket, peer, key)),
+      [BEHIND_HEADER]: String(isBehind(rows, bucket, peerOf(call, peer), key)),
+    }),
   }));
 }
 
@@ -71,14 +89,33 @@ export function objectHeadersForCopy(
 ): Record<string, string> | null {
   const identity = call.headers.get(PEER_HEADER);
   if (identity === undefined) return null;
-  const peer = { identity, history: call.headers.get(HISTORY_HEADER) ?? null };
+  const peer = peerOf(call, identity);
   const { deps } = call.services.table;
   return deps.read((rows) => ({
     ...identityHeaders(rows, call.bucket),
     [WRITTEN_HEADER]: String(markOf(version)?.writtenMs ?? version.modifiedMs),
+    [STAMP_HEADER]: String(version.stamp),
     [UNSENT_HEADER]: String(isUnsent(rows, call.bucket, peer, call.key, version)),
     [COPIES_BACK_HEADER]: String(copiesToward(rows, call.bucket, identity, call.key).length > 0),
   }));
+}
+
+/** Answers with a copy's watermark, and stores the one in `stamp`. A bucket that no copy watches needs none. */
+export function* exchangeWatermark(call: S3Call): Task<S3Response> {
+  const { bucket, query } = call;
+  const [prefix, stamp] = [query.get("prefix") ?? "", query.get("stamp")];
+  new Permissions(call).require({ action: "PutObject", key: prefix });
+  if (stamp !== undefined && !(/^\d+$/.test(stamp) && Number.isSafeInteger(Number(stamp))))
+    throw new S3Error("InvalidArgument", "A watermark's stamp is a number below 2^53.");
+  // Whoever may write only below one prefix cannot name the watermark of another.
+  const copyId = Bun.SHA256.hash(JSON.stringify([prefix, query.get("copy")]), "hex");
+  const isKept = call.read(
+    (rows) => keepsWatermarks(rows) && watcherNames(rows, bucket).length > 0,
+  );
+  if (stamp !== undefined && isKept)
+    yield* call.commit({ kind: "set-watermark", ...call.inBucket, copyId, stamp: Number(stamp) });
+  const stored = call.read((rows) => watermarkOf(rows, bucket, copyId));
+  return { ...NO_CONTENT(), headers: { [WATERMARK_HEADER]: String(stored) } };
 }
 
 /** A command's `via`. It is null in a bucket without a feed, whose leader may be too old to read it. */

@@ -6,6 +6,7 @@
 import { utf8 } from "../../../base/bytes.ts";
 import type { Task } from "../../../host/task.ts";
 import { planSkip } from "../../feed/skip.ts";
+import { WATERMARK_HEADER } from "../../metadata/feed/copies.ts";
 import { isStopped, type Leftover, storedFailure } from "../../metadata/feed/failure.ts";
 import {
   changesFrom,
@@ -20,6 +21,7 @@ import {
   type Subscriber,
   subscriberRow,
 } from "../../metadata/feed/schema.ts";
+import { watermarkAt } from "../../metadata/feed/watermarks.ts";
 import { OBJECT_KEY_BYTES_MAX } from "../../metadata/schema.ts";
 import { S3Error } from "../../protocol/errors.ts";
 import { parseS3Count, type S3Response } from "../../protocol/request.ts";
@@ -94,9 +96,10 @@ const shownChange = ({
   via,
   replaced,
   replacedMs,
+  stamp,
 }: NumberedChange): object => ({
   ...{ event, key, versionId, size, etag, timeMs, by },
-  ...{ via: via ?? [], replaced, replacedMs },
+  ...{ via: via ?? [], replaced, replacedMs, stamp },
 });
 
 /** Answers with the changes after the cursor or `from`, and waits up to `wait` seconds for the first. */
@@ -157,7 +160,9 @@ export function* acknowledge(call: S3Call): Task<S3Response> {
   // The failure at a skipped position must not pass for one of the next change, which a skip would drop.
   const item = { ...subscriber, cursor, failure: cursor < subscriber.cursor ? "" : failure };
   yield* call.commit({ kind: "feed-ack", items: [item] });
-  return NO_CONTENT();
+  const watermark = call.read((rows) => watermarkAt(rows, item));
+  if (watermark === null) return NO_CONTENT();
+  return { ...NO_CONTENT(), headers: { [WATERMARK_HEADER]: String(watermark) } };
 }
 
 /** Moves the cursor of a failing webhook or subscription past its oldest change, and answers with that. */

@@ -19,9 +19,12 @@ export const HISTORY_HEADER = "x-cairn-history";
 /** The header by which a trial restore says that it is one. */
 export const TRIAL_HEADER = "x-cairn-trial";
 export const WRITTEN_HEADER = "x-cairn-written-ms";
+export const STAMP_HEADER = "x-cairn-stamp";
+export const WATERMARK_HEADER = "x-cairn-watermark";
 export const UNSENT_HEADER = "x-cairn-unsent";
 export const COPIES_BACK_HEADER = "x-cairn-copies-back";
 export const ELSEWHERE_HEADER = "x-cairn-sent-elsewhere";
+export const BEHIND_HEADER = "x-cairn-behind";
 /** How many copies have a bucket as their source, and the names of their subscriptions. */
 export const WATCHER_COUNT_HEADER = "x-cairn-watcher-count";
 export const WATCHERS_HEADER = "x-cairn-watchers";
@@ -103,11 +106,14 @@ export function isSentElsewhere(
   return !targets.includes(peer) && targets.some((each) => each !== OTHER_STORE);
 }
 
+/** The source of the copy that asks. */
+export type CopyPeer = { readonly identity: string; readonly history: string | null };
+
 /** Whether a copy of this bucket to the bucket `peer` has yet to deal with this version. */
 export function isUnsent(
   rows: S3Rows,
   bucket: Bucket,
-  peer: { readonly identity: string; readonly history: string | null },
+  peer: CopyPeer,
   key: string,
   version: ObjectVersion,
 ): boolean {
@@ -128,3 +134,13 @@ export function hasUnsentChange(rows: S3Rows, bucket: Bucket, peer: string, key:
     return cursor + page.length < count || page.some((each) => each.key === key && !each.via);
   });
 }
+
+/** Whether such a copy may still bring a deletion of this key, with a comparison or a change from a third site. */
+export const isBehind = (rows: S3Rows, bucket: Bucket, peer: CopyPeer, key: string): boolean =>
+  copiesToward(rows, bucket, peer.identity, key).some(
+    ({ cursor, copy }) =>
+      isReaderOfOther(copy?.reader ?? "", peer.history) ||
+      changesFrom(rows, bucket.id, cursor).some(
+        (each) => each.key === key || [START_EVENT, GAP_EVENT].includes(each.event),
+      ),
+  );
