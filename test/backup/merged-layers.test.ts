@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { encodeExtents, WINDOW_BYTES } from "../../src/engine/backup/extents.ts";
-import { differingWindows, readSavedVolume } from "../../src/engine/backup/merged-layers.ts";
+import { differingWindows, readSavedImage } from "../../src/engine/backup/merged-layers.ts";
 import { BlobStore } from "../../src/engine/backup/repository/blobs.ts";
 import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import { writeBlobList } from "../../src/engine/backup/repository/lists.ts";
@@ -29,12 +29,12 @@ const layers = [
 ];
 
 test("reading from the position of any extent gives the rest of the volume", async () => {
-  const all = await Array.fromAsync(readSavedVolume(blobs, { layers }));
+  const all = await Array.fromAsync(readSavedImage(blobs, { layers }));
   expect(all.map(({ offset, data }) => `${offset / WINDOW_BYTES}:${data[0]}`).join(" ")).toBe(
     "0:2 1:3 3:2 5:1 6:2",
   );
   for (const [at, { position }] of all.entries())
-    expect(await Array.fromAsync(readSavedVolume(blobs, { layers }, position))).toEqual(
+    expect(await Array.fromAsync(readSavedImage(blobs, { layers }, position))).toEqual(
       all.slice(at),
     );
 });
@@ -44,8 +44,8 @@ test("a comparison names the windows with other bytes, and those that one side l
     (
       await Array.fromAsync(
         differingWindows(
-          readSavedVolume(blobs, { layers }),
-          readSavedVolume(blobs, { layers: [await layerOf(whole)] }),
+          readSavedImage(blobs, { layers }),
+          readSavedImage(blobs, { layers: [await layerOf(whole)] }),
         ),
       )
     ).map((offset) => offset / WINDOW_BYTES);

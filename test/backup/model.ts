@@ -297,6 +297,7 @@ export async function relearnVolumes({ cluster, model }: Omit<Simulation, "rng" 
 
 /** What a backup must bring back. */
 export type Contents = Pick<Model, "keys" | "objects"> & {
+  /** The volumes, and their snapshots as `VOLUME:SNAPSHOT`. */
   readonly volumes: Record<string, Blocks>;
   readonly log: string | null;
 };
@@ -305,7 +306,10 @@ export const expectedOf = (model: Model): Contents =>
   structuredClone({
     keys: model.keys,
     objects: model.objects,
-    volumes: Object.fromEntries(volumesOf(model).map(([name, { blocks }]) => [name, blocks])),
+    volumes: Object.fromEntries([
+      ...volumesOf(model).map(([name, { blocks }]) => [name, blocks]),
+      ...snapshotsOf(model).map(({ path, blocks }) => [path, blocks]),
+    ]),
     log: model.log?.head ?? null,
   });
 
@@ -328,7 +332,10 @@ export async function contentsIn(cluster: InnerCluster, hasLog: boolean): Promis
       found.objects[path] = [...(found.objects[path] ?? []), version];
     }
   }
-  for (const { name } of await cluster.run<{ name: string }[]>("volume", "list"))
-    found.volumes[name] = await blocksIn(cluster, name);
+  for (const { name } of await cluster.run<{ name: string }[]>("volume", "list")) {
+    const snapshots = await cluster.run<{ name: string }[]>("volume", "snapshot", "list", name);
+    for (const path of [name, ...snapshots.map((each) => `${name}:${each.name}`)])
+      found.volumes[path] = await blocksIn(cluster, path);
+  }
   return found;
 }

@@ -376,7 +376,12 @@ export const ROUTES = {
     body: { sizeBytes: someInteger },
     answer: volumeSchema,
   },
-  "PUT /volumes/:name/data": { query: ["offset", "restore"] },
+  "PUT /volumes/:name/data": { query: ["offset", "restore", "stage"] },
+  "POST /volumes/:name/snapshots/:snapshot/restore": {
+    isRepeatable: true,
+    body: { restore: someText, stage: uint, takenMs: uint, isScheduled: flag, nextBase: text },
+    answer: {},
+  },
   "POST /volumes/:name/finish-restore": { body: { restore: text }, answer: {} },
   "GET /volumes/:name/snapshots": {
     query: ["space"],

@@ -20,6 +20,7 @@ import {
   rollBack,
   takeSnapshot,
 } from "../volume/layers/operator.ts";
+import { endStage } from "../volume/layers/restore-stages.ts";
 import {
   changedRanges,
   readBytes,
@@ -221,12 +222,15 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       edit(call, { kind: "resize", sizeBytes: call.body.sizeBytes ?? 0 }),
     *"PUT /volumes/:name/data"(call) {
       const offset = bytesIn(call.query, "offset");
-      const restore = call.query.get("restore");
+      const number = call.query.get("stage") === null ? null : bytesIn(call.query, "stage");
+      const stage = { restore: call.query.get("restore"), number };
       return jsonAnswer(
         200,
-        yield* run(call, (options) => writeBytes(options, offset, data, restore)),
+        yield* run(call, (options) => writeBytes(options, offset, data, stage)),
       );
     },
+    "POST /volumes/:name/snapshots/:snapshot/restore": (call) =>
+      run(call, (options) => endStage(options, call.body)),
     "POST /volumes/:name/finish-restore": (call) =>
       run(call, (options) => finishRestore(options, call.body.restore)),
     "GET /volumes/:name/snapshots": (call) =>
@@ -237,7 +241,10 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       return yield* run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot);
     },
     "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),
-    "POST /volumes/:name/snapshots/:snapshot/rollback": (call) => run(call, rollBack),
+    *"POST /volumes/:name/snapshots/:snapshot/rollback"(call) {
+      yield* run(call, requireRestored);
+      return yield* run(call, rollBack);
+    },
     "POST /volumes/:name/snapshots/:snapshot/clone": (call) =>
       run(call, (options) => cloneSnapshot(options, draftOf(call.body)) as Task<VolumeStatus>),
     "GET /volumes/:name/snapshots/:snapshot/changes": (call) =>

@@ -1,47 +1,28 @@
 /**
- * Saves volumes, each from a snapshot that lasts only as long as the backup. The first layer of a
- * saved volume has all its data, and each later backup adds a layer of the blocks that have changed.
+ * Saves volumes, each from a snapshot that lasts only as long as the backup, and with its own snapshots.
  */
 
-import { freeBuffer } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { mapInOrder } from "../base/in-order.ts";
-import { callAdminPort, streamAdmin } from "../calls/admin-client.ts";
-import { collectExactly } from "../client/line-stream.ts";
-import { isContentToken } from "../volume/layers/descent.ts";
-import { backupSnapshotName, isUsersSnapshot } from "../volume/layers/identity.ts";
+import { callAdminPort } from "../calls/admin-client.ts";
+import { backupSnapshotName } from "../volume/layers/identity.ts";
 import { scheduleText } from "../volume/layers/schedule.ts";
-import type { ChangedRanges } from "../volume/layers/transfer.ts";
-import { treeOf } from "../volume/layers/tree.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
-import { differingWindows, readSavedVolume } from "./merged-layers.ts";
-import type { BackupProgress, ReportBytes } from "./progress.ts";
+import type { BackupProgress } from "./progress.ts";
 import type { FullBackupCheck } from "./recheck.ts";
 import type { BlobStore } from "./repository/blobs.ts";
-import type { BlobId } from "./repository/keys.ts";
-import { entriesOfLists, writeBlobList } from "./repository/lists.ts";
 import type { SavedVolume } from "./repository/manifest.ts";
-import { damageOrRethrow } from "./repository/repository.ts";
 import type { BackupSource } from "./source.ts";
+import { saveImages } from "./volume-saver.ts";
 
-/** After this many incremental layers, a volume is saved whole again, since a restore reads all layers at once. */
-const LAYERS_MAX = 32;
-const CHANGED_RANGES_MAX = 250_000;
-/** Changes are gathered into blobs of about this size. */
-const CHANGES_BLOB_BYTES = 128 * 1_024;
 /** The maximum attempts to save a volume whose snapshot keeps getting lost. */
 const ATTEMPTS_MAX = 3;
-const READS_MAX = 8;
 
-type Range = { readonly offset: number; readonly bytes: number };
 type Snapshot = {
   readonly names: { readonly name: string; readonly snapshot: string };
   readonly mark: string;
   readonly sizeBytes: number;
 };
-type Layers = SavedVolume["layers"];
 
 export type SaveVolumesOptions = {
   /** The volumes in the previous backup of this cluster. */
@@ -76,9 +57,6 @@ export async function beginVolumeBackup(
       if (volume !== null) saved.push(volume);
       else
         options.logLine(`the volume ${map.name} was deleted meanwhile, and is not in this backup`);
-      const count = treeOf(map).snapshots.filter(isUsersSnapshot).length;
-      if (count > 0)
-        options.logLine(`snapshots of the volume ${map.name} that no backup has: ${count}`);
     }
     return saved;
   };
@@ -113,8 +91,8 @@ async function saveVolume(
     if (taken === "unused") return { ...settings, mark: null, layers: [] };
     const snapshot = taken;
     try {
-      const saver = new VolumeSaver(source, blobs, snapshot, options.progress(`volume ${name}`));
-      const layers = await saver.save(before, options.recheck);
+      const head = { ...snapshot, source, advance: options.progress(`volume ${name}`) };
+      const images = await saveImages({ ...options, blobs, map, head, before });
       await source
         .onAny((node) =>
           callAdminPort(
@@ -125,7 +103,7 @@ async function saveVolume(
           ),
         )
         .catch(() => {});
-      return { ...settings, sizeBytes: snapshot.sizeBytes, mark: snapshot.mark, layers };
+      return { ...settings, sizeBytes: snapshot.sizeBytes, mark: snapshot.mark, ...images };
     } catch (error) {
       if (!hasCode(error, "NOT_FOUND") || attempt === ATTEMPTS_MAX) throw error;
     }
@@ -176,142 +154,4 @@ function take(source: BackupSource, { name: volume }: VolumeMap): Promise<Snapsh
       sizeBytes: taken.sizeBytes,
     };
   });
-}
-
-class VolumeSaver {
-  private readonly source: BackupSource;
-  private readonly blobs: BlobStore;
-  private readonly snapshot: Snapshot;
-  private readonly advance: ReportBytes;
-
-  constructor(source: BackupSource, blobs: BlobStore, snapshot: Snapshot, advance: ReportBytes) {
-    this.source = source;
-    this.blobs = blobs;
-    this.snapshot = snapshot;
-    this.advance = advance;
-  }
-
-  async save(before: SavedVolume | undefined, recheck: FullBackupCheck | null): Promise<Layers> {
-    const continued = before && (await this.continued(before));
-    if (continued && recheck === null) return continued;
-    const whole = [await this.layerOf(this.ranges(), 0)];
-    const read = (layers: Layers): ReturnType<typeof readSavedVolume> =>
-      readSavedVolume(this.blobs, { layers });
-    if (continued)
-      for await (const _ of differingWindows(read(continued), read(whole)))
-        recheck?.foundWrong(`volume ${this.snapshot.names.name}`);
-    return whole;
-  }
-
-  private async continued(before: SavedVolume): Promise<Layers | null> {
-    const changes = await this.changesSince(before);
-    if (changes === null) return null;
-    if (changes.length === 0) return before.layers;
-    return [...before.layers, await this.layerOf(changes, CHANGES_BLOB_BYTES)];
-  }
-
-  /**
-   * The ranges changed since the last backup. Returns null if a full save is better: the earlier layers
-   * are incomplete, too many or of another history, or the changes outweigh the first layer.
-   */
-  private async changesSince({ mark, layers, sizeBytes }: SavedVolume): Promise<Range[] | null> {
-    const [first, ...later] = layers;
-    if (mark === null || !isContentToken(mark)) return null;
-    if (first === undefined || layers.length >= LAYERS_MAX) return null;
-    if (sizeBytes > this.snapshot.sizeBytes) return null;
-    try {
-      for await (const entry of entriesOfLists(
-        this.blobs,
-        layers.map(({ list }) => list),
-      ))
-        if (this.blobs.isMarked(this.blobs.index.placeAt(entry).pack)) return null;
-    } catch (error) {
-      damageOrRethrow(error);
-      return null;
-    }
-    let roomBytes = later.reduce((left, { bytes }) => left - bytes, first.bytes);
-    const changes: Range[] = [];
-    for await (const { ranges, isFull } of this.pages(mark)) {
-      for (const range of ranges) {
-        roomBytes -= range.bytes;
-        changes.push(range);
-      }
-      if (isFull || roomBytes <= 0 || changes.length > CHANGED_RANGES_MAX) return null;
-    }
-    return changes;
-  }
-
-  private async *ranges(): AsyncGenerator<Range> {
-    for await (const { ranges } of this.pages(null)) yield* ranges;
-  }
-
-  private async *pages(since: string | null): AsyncGenerator<ChangedRanges> {
-    const { source, snapshot } = this;
-    for (let offset = 0; offset < snapshot.sizeBytes; this.advance(0)) {
-      const request = { ...snapshot.names, query: { offset, since: since ?? undefined } };
-      const page = await source.onAny((node) =>
-        callAdminPort(
-          node,
-          "GET /volumes/:name/snapshots/:snapshot/changes",
-          source.timeoutMs,
-          request,
-        ),
-      );
-      yield page;
-      offset = page.next;
-    }
-  }
-
-  /** Saves volume ranges as a layer. Each blob ends at the first 1 MiB boundary after it has reached `blobBytes`. */
-  private async layerOf(
-    ranges: Iterable<Range> | AsyncIterable<Range>,
-    blobBytes: number,
-  ): Promise<Layers[number]> {
-    const { source, blobs, snapshot, advance } = this;
-    const read = async ({ offset, bytes: length }: Range): Promise<Extent> => {
-      const route = "GET /volumes/:name/snapshots/:snapshot/data";
-      const request = { ...snapshot.names, query: { offset, length } };
-      return {
-        offset,
-        data: await source.onAny((node) =>
-          collectExactly(node, streamAdmin(node, route, source.timeoutMs, request), length),
-        ),
-      };
-    };
-    const held: Extent[] = [];
-    let [bytes, heldBytes] = [0, 0];
-    const put = async (): Promise<BlobId> => {
-      const blob = encodeExtents(held);
-      for (const { data } of held.splice(0)) freeBuffer(data);
-      heldBytes = 0;
-      const id = await blobs.putContent(blob);
-      freeBuffer(blob);
-      return id;
-    };
-    async function* saved(): AsyncGenerator<BlobId> {
-      for await (const extent of mapInOrder(inWindows(ranges), READS_MAX, read)) {
-        const last = held.at(-1);
-        if (last && windowOf(last) !== windowOf(extent) && heldBytes >= blobBytes)
-          yield await put();
-        held.push(extent);
-        heldBytes += extent.data.length;
-        bytes += extent.data.length;
-        advance(extent.data.length);
-      }
-      if (held.length > 0) yield await put();
-    }
-    const list = await writeBlobList(blobs, saved());
-    return { bytes, list };
-  }
-}
-
-const windowOf = ({ offset }: Extent): number => Math.floor(offset / WINDOW_BYTES);
-
-async function* inWindows(ranges: Iterable<Range> | AsyncIterable<Range>): AsyncGenerator<Range> {
-  for await (const range of ranges)
-    for (let offset = range.offset, end = offset + range.bytes; offset < end;) {
-      const bytes = Math.min(end - offset, WINDOW_BYTES - (offset % WINDOW_BYTES));
-      yield { offset, bytes };
-      offset += bytes;
-    }
 }

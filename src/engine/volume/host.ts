@@ -41,8 +41,12 @@ export type MirrorHost = Pick<
 > &
   Pick<VolumeHost, "limits" | "lane" | "isTracing" | "send" | "release">;
 
-/** What the cluster map says about where mirrors may go. */
-export type MemberLayout = { readonly places: Topology; readonly leaving: readonly NodeId[] };
+/** What the cluster map says about where mirrors may go, and whether the cluster is a trial restore. */
+export type MemberLayout = {
+  readonly places: Topology;
+  readonly leaving: readonly NodeId[];
+  readonly isTrial?: boolean;
+};
 
 const MIB = 1_024 * 1_024;
 

@@ -72,8 +72,6 @@ async function restoreCluster(life: Life, dice: Dice): Promise<void> {
     const sent = candidates.map((each) => each && { ...each, isStandard: false });
     life.notes.objects.set(place, west && bucketOf(place) === "docs" ? sent : saved);
   }
-  for (const name of life.notes.images.keys())
-    if (name.includes(":")) life.notes.images.delete(name);
   access.seen = new Map(life.backups.at(-1)?.seen);
   noteSettingsAnew(life);
   // The new machines have a key only if the restore asks for one.
@@ -221,7 +219,7 @@ export const backupSteps: readonly Step[] = [
     async run(life, dice) {
       const { number, notes: saved } = pickBackup(life, dice);
       const volumes = [...saved.images].filter(([each]) => !each.includes(":"));
-      const [[name, image], target] = [
+      const [[name], target] = [
         dice.pick("volume", volumes, ([each]) => each),
         dice.name("drill-"),
       ];
@@ -230,7 +228,8 @@ export const backupSteps: readonly Step[] = [
           `backup restore ${REPOSITORY} --backup ${number} --only volume:${name} --as ${target}`,
         )
       )
-        life.notes.images.set(target, image);
+        for (const [path, image] of saved.images)
+          if (path.split(":")[0] === name) life.notes.images.set(path.replace(name, target), image);
     },
   },
   {

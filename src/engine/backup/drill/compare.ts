@@ -5,14 +5,14 @@
 import { createHash } from "node:crypto";
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { forEachConcurrent, mapInOrder } from "../../base/in-order.ts";
+import { forEachConcurrent } from "../../base/in-order.ts";
 import { pluralized } from "../../base/text.ts";
-import { callAdminPort, streamAdmin } from "../../calls/admin-client.ts";
+import { callAdminPort } from "../../calls/admin-client.ts";
 import { tryEachNode } from "../../client/ask-in-turn.ts";
+import type { ClientNode } from "../../client/cluster.ts";
 import { type ListedVersion, listBuckets, listVersions } from "../../client/copier/listing.ts";
 import { findGateway } from "../../client/find-gateway.ts";
 import { encodeKey, requestKv } from "../../client/kv.ts";
-import { collectExactly } from "../../client/line-stream.ts";
 import { urlSource } from "../../client/log/client.ts";
 import { ProvenTiles } from "../../client/log/proven-tiles.ts";
 import { S3Client } from "../../client/s3.ts";
@@ -24,11 +24,12 @@ import { BUNDLE_WIDTH } from "../../log/format/entry.ts";
 import { random } from "../../os/random.ts";
 import { KEY_SPLIT_BYTES } from "../../s3/metadata/rows.ts";
 import { rowKeys } from "../../s3/metadata/schema.ts";
-import { type Extent, WINDOW_BYTES } from "../extents.ts";
+import { SNAPSHOTS_MAX } from "../../wire/volume-layers.ts";
+import { rangesOf, readRanges } from "../live-snapshot.ts";
 import { savedHead } from "../log.ts";
-import { differingWindows, nonZeroExtents, readSavedVolume } from "../merged-layers.ts";
+import { differingWindows, overlay, readSavedImage } from "../merged-layers.ts";
 import type { ReportBytes } from "../progress.ts";
-import type { SavedVolume } from "../repository/manifest.ts";
+import { imagesOf, type SavedVolume } from "../repository/manifest.ts";
 import type { OpenBackup } from "../repository/repository.ts";
 import type { RestoreDestination } from "../restore/volume.ts";
 import { RowSearch, sortPrefixes } from "../row-search.ts";
@@ -172,55 +173,58 @@ async function etagOfData(
   return `"${ofParts.digest("hex")}-${partCount}"`;
 }
 
-/** Reads a snapshot, which tells where the data is, and needs no assignment if the volume has a claim. */
+/**
+ * Compares a volume's snapshots, and then one of the volume itself, which needs no assignment if it has a
+ * claim. Each is read only where it differs from its base, which was compared before.
+ */
 async function compareVolume(
   { blobs }: OpenBackup,
   saved: SavedVolume,
   { cluster, timeoutMs, progress }: RestoreDestination,
   findings: DrillFindings,
 ): Promise<void> {
-  const { name } = saved;
+  const { name, snapshots = [] } = saved;
   const client = new VolumeClient(cluster, timeoutMs);
-  const [node] = cluster.nodes;
   const found = (await client.list()).find((each) => each.name === name);
-  if (node === undefined || found?.sizeBytes !== saved.sizeBytes)
+  if (found?.sizeBytes !== saved.sizeBytes)
     return findings.differs("volume", `${name} is missing, or has another size`);
+  const listed = (await client.request("GET /volumes/:name/snapshots", { name })).snapshots;
+  const marks = new Map<number | undefined, string>();
+  for (const { id, name: snapshot, sizeBytes } of snapshots) {
+    const restored = listed.find((each) => each.name === snapshot);
+    if (restored?.sizeBytes !== sizeBytes)
+      return findings.differs("volume", `${name}:${snapshot} is missing, or has another size`);
+    marks.set(id, restored.mark);
+  }
   // A volume is suspended for a moment after the start.
-  const names = await tryEachNode(cluster, {
-    timeoutMs,
-    tryNext: TRANSIENT_CODES,
-    async ask(each, leftMs) {
+  const onAny = <T>(ask: (node: ClientNode) => Promise<T>): Promise<T> =>
+    tryEachNode(cluster, { timeoutMs, tryNext: TRANSIENT_CODES, ask });
+  const takeOwn = async (): Promise<string> => {
+    const spare =
+      snapshots.length === SNAPSHOTS_MAX && snapshots.find(({ id }) => id !== saved.base);
+    if (spare)
+      await client.request("DELETE /volumes/:name/snapshots/:snapshot", {
+        name,
+        snapshot: spare.name,
+      });
+    return await onAny(async (node) => {
       const body = { name: `drill-${random(4).toHex()}` };
-      await callAdminPort(each, "POST /volumes/:name/snapshots", leftMs, { name, body });
-      return { name, snapshot: body.name };
-    },
-  });
-  const advance = progress(`reading volume ${name}`);
-  async function* usedWindows(): AsyncGenerator<number> {
-    for (let [offset, window] = [0, 0]; offset < saved.sizeBytes;) {
-      const route = "GET /volumes/:name/snapshots/:snapshot/changes";
-      const page = await client.request(route, { ...names, query: { offset } });
-      for (const range of page.ranges) {
-        window = Math.max(window, range.offset - (range.offset % WINDOW_BYTES));
-        for (; window < range.offset + range.bytes; window += WINDOW_BYTES) yield window;
-      }
-      offset = page.next;
-    }
-  }
-  const read = async (offset: number): Promise<Extent> => {
-    const length = Math.min(WINDOW_BYTES, saved.sizeBytes - offset);
-    const request = { ...names, query: { offset, length } };
-    const route = "GET /volumes/:name/snapshots/:snapshot/data";
-    const data = await collectExactly(node, streamAdmin(node, route, timeoutMs, request), length);
-    advance(length);
-    return { offset, data };
+      return (await callAdminPort(node, "POST /volumes/:name/snapshots", timeoutMs, { name, body }))
+        .name;
+    });
   };
-  async function* extents(): AsyncGenerator<Extent> {
-    for await (const window of mapInOrder(usedWindows(), READS_MAX, read))
-      yield* nonZeroExtents(window);
+  const advance = progress(`reading volume ${name}`);
+  for (const [at, image] of imagesOf(saved).entries()) {
+    const names = { name, snapshot: snapshots[at]?.name ?? (await takeOwn()) };
+    const live = { source: { onAny, timeoutMs }, names, sizeBytes: image.sizeBytes, advance };
+    const extents = readRanges(live, rangesOf(live, marks.get(image.base)));
+    const path = at < snapshots.length ? `${name}:${names.snapshot}` : name;
+    for await (const offset of differingWindows(
+      readSavedImage(blobs, image),
+      overlay([extents], image.base !== undefined),
+    ))
+      findings.differs("volume", `${path} differs in the MiB from offset ${offset}`);
   }
-  for await (const offset of differingWindows(readSavedVolume(blobs, saved), extents()))
-    findings.differs("volume", `${name} differs in the MiB from offset ${offset}`);
 }
 
 async function compareLog(

@@ -14,6 +14,22 @@ export type SavedClaim = {
   readonly wasNew: boolean;
 };
 
+export type SavedLayers = readonly { readonly bytes: number; readonly list: BlobList }[];
+
+/** What a snapshot or a volume shows, as layers over an earlier snapshot of that volume. */
+export type SavedImage = {
+  readonly sizeBytes: number;
+  /** The ID of that snapshot. Without one, the layers have all the data. */
+  readonly base?: number | undefined;
+  readonly layers: SavedLayers;
+};
+
+export type SavedSnapshot = SavedImage & {
+  readonly id: number;
+  readonly name: string;
+  readonly takenMs: number;
+};
+
 export type SavedVolume = {
   readonly name: string;
   readonly sizeBytes: number;
@@ -29,8 +45,12 @@ export type SavedVolume = {
   readonly claim?: SavedClaim | undefined;
   /** Identifies the saved snapshot, from which the next backup requests changes. Null for an unused volume. */
   readonly mark: string | null;
-  /** The whole volume, and then the changes that each later backup found. */
-  readonly layers: readonly { readonly bytes: number; readonly list: BlobList }[];
+  /** All the layers of the volume's data, beginning with those of its base. */
+  readonly layers: SavedLayers;
+  /** The ID of the snapshot that the volume was saved over. */
+  readonly base?: number | undefined;
+  /** The volume's snapshots, oldest first. Backups from before 0.11.0 lack them. */
+  readonly snapshots?: readonly SavedSnapshot[] | undefined;
 };
 
 export type Manifest = {
@@ -81,10 +101,56 @@ export type Manifest = {
   readonly skipped: readonly string[];
 };
 
+/** The layers from the snapshot `from`, or from nothing, up to the snapshot `to`. Null if `to` does not lie over `from`. */
+export function layersBetween(
+  snapshots: readonly SavedSnapshot[],
+  from: number | undefined,
+  to: number | undefined,
+): SavedLayers | null {
+  if (to === from) return [];
+  const top = snapshots.find(({ id }) => id === to);
+  return (top && layersBetween(snapshots, from, top.base)?.concat(top.layers)) ?? null;
+}
+
+export const allLayersOf = (
+  snapshots: readonly SavedSnapshot[],
+  id: number | undefined,
+): SavedLayers => layersBetween(snapshots, undefined, id) ?? [];
+
+/** A volume's snapshots and then the volume itself, each with only its own layers. */
+export function imagesOf({ sizeBytes, base, layers, snapshots = [] }: SavedVolume): SavedImage[] {
+  return [
+    ...snapshots,
+    { sizeBytes, base, layers: layers.slice(allLayersOf(snapshots, base).length) },
+  ];
+}
+
+/**
+ * Earlier releases know no snapshots, and check no format. So a stored manifest also has their layers
+ * in a volume of this invalid name, whose blobs those releases keep, and at which their restores fail.
+ */
+const SNAPSHOTS_VOLUME = "the snapshots in this backup need Cairn 0.11.0";
+
+export function encodeManifest(manifest: Manifest): string {
+  const layers = manifest.volumes.flatMap(({ snapshots = [] }) =>
+    snapshots.flatMap((each) => each.layers),
+  );
+  const owner = manifest.volumes.find(({ snapshots }) => snapshots !== undefined);
+  if (owner === undefined) return JSON.stringify(manifest);
+  const { mirrors, writeQuorum, answer } = owner;
+  const holder = { name: SNAPSHOTS_VOLUME, sizeBytes: 0, mirrors, writeQuorum, answer, layers };
+  return JSON.stringify({ ...manifest, volumes: [holder, ...manifest.volumes] });
+}
+
+export function decodeManifest(json: string): Manifest {
+  const stored = JSON.parse(json) as Manifest; // trusted: it was sealed with the repository's key
+  return { ...stored, volumes: stored.volumes.filter(({ name }) => name !== SNAPSHOTS_VOLUME) };
+}
+
 export const blobListsOf = ({ store, objects, log, volumes }: Manifest): BlobList[] => [
   store.list,
   objects.list,
   objects.chunks ?? [],
   log.list,
-  ...volumes.flatMap(({ layers }) => layers.map(({ list }) => list)),
+  ...volumes.flatMap(imagesOf).flatMap(({ layers }) => layers.map(({ list }) => list)),
 ];

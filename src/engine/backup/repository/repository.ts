@@ -10,7 +10,7 @@ import { BlobStore } from "./blobs.ts";
 import { decryptMasterKey, KEY_FILE, newKeyFile, RepositoryKeys } from "./keys.ts";
 import { LOCKS_DIR, type LockPurpose, RepositoryLock } from "./lock.ts";
 import type { Manifest } from "./manifest.ts";
-import { MANIFESTS_DIR } from "./manifest.ts";
+import { decodeManifest, encodeManifest, MANIFESTS_DIR } from "./manifest.ts";
 
 /** This folder holds an empty file for each backup that was pruned from between two others. */
 export const PRUNED_DIR = "pruned/";
@@ -118,7 +118,7 @@ export class Repository implements AsyncDisposable {
     const path = MANIFESTS_DIR + number;
     const file = await this.target.read(path);
     const data = file && this.keys.open(path, file);
-    if (data !== null) return JSON.parse(fromUtf8(data)) as Manifest;
+    if (data !== null) return decodeManifest(fromUtf8(data));
     const fault = file === null ? "missing" : "damaged";
     throw new EngineError("BACKUP_DAMAGED", `${this.target.name}: ${path} is ${fault}`);
   }
@@ -153,7 +153,7 @@ export class Repository implements AsyncDisposable {
     const { lock } = this;
     invariant(lock?.purpose === "create", "a backup is committed under the lock to create");
     const number = (this.numbers.at(-1) ?? 0) + 1;
-    const sealed = this.keys.seal(MANIFESTS_DIR + number, utf8(JSON.stringify(manifest)));
+    const sealed = this.keys.seal(MANIFESTS_DIR + number, utf8(encodeManifest(manifest)));
     await lock.renew();
     await lock.confirm();
     await writeNew(this.target, MANIFESTS_DIR + number, sealed, () => lock.confirm());

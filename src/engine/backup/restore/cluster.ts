@@ -52,7 +52,6 @@ import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../../store/os/file-system.ts";
 import { hasPrefix } from "../chunk-list.ts";
 import { restoreLog } from "../log.ts";
-import type { VolumePosition } from "../merged-layers.ts";
 import { pieceFinder } from "../pieces.ts";
 import type { BackupProgress } from "../progress.ts";
 import type { PublishedLog } from "../published-log.ts";
@@ -69,7 +68,7 @@ import type { EndedAccess } from "./later-backups.ts";
 import { withIsolatedCluster } from "./private-run.ts";
 import { type RestartedAudit, restartAudits } from "./restart-audits.ts";
 import { planSuccession, putSuccession, rotateForTrial, type Succession } from "./succession.ts";
-import { restoreVolume, savedBytesOf } from "./volume.ts";
+import { restoreVolume, type StagePosition, savedBytesOf } from "./volume.ts";
 
 const LOCK_FILE = "lock.restore";
 const JOURNAL_FILE = "journal";
@@ -130,7 +129,7 @@ type Journal = RestoreJournal<{
   ended: readonly EndedAccess[];
   /** The store version at which the restored cluster starts. It is set when only the volumes remain to be written. */
   version: number;
-  [volume: `volume ${string}`]: VolumePosition;
+  [volume: `volume ${string}`]: StagePosition;
 }>;
 
 export type RestoredCluster = Pick<Cluster, "nodes" | "vkey"> & {

@@ -1,6 +1,6 @@
 /**
- * Restores a saved volume into a running cluster, as a new one. Each block is written once,
- * and blocks of zeros not at all.
+ * Restores a saved volume into a running cluster, as a new one. Each of its snapshots is a stage that
+ * writes only what differs from an earlier one, and the volume's own data is the last stage.
  */
 
 import { rm } from "node:fs/promises";
@@ -17,17 +17,18 @@ import { VolumeClient } from "../../client/volume.ts";
 import { restoredOrigin } from "../../csi/ownership.ts";
 import { makeDurableFolder } from "../../os/make-folder.ts";
 import { stateFolder } from "../../os/state-folder.ts";
+import { isScheduledId } from "../../volume/layers/identity.ts";
 import { DEFAULT_MIRRORS } from "../../volume/map.ts";
 import { defaultQuorum } from "../../volume/quorums.ts";
 import {
   type PositionedExtent,
-  readSavedVolume,
+  readSavedImage,
   VOLUME_START,
   type VolumePosition,
 } from "../merged-layers.ts";
-import type { BackupProgress } from "../progress.ts";
+import type { BackupProgress, ReportBytes } from "../progress.ts";
 import type { BlobStore } from "../repository/blobs.ts";
-import type { SavedVolume } from "../repository/manifest.ts";
+import { imagesOf, type SavedImage, type SavedVolume } from "../repository/manifest.ts";
 import { TRANSIENT_CODES } from "../source.ts";
 import { RestoreJournal, type RestorePhase } from "./journal.ts";
 
@@ -42,6 +43,9 @@ export type RestoreDestination = {
   logLine(text: string): void;
 };
 
+/** Where a restore goes on. The journals of 0.10.0 have no stage, which means the first. */
+export type StagePosition = VolumePosition & { readonly stage?: number | undefined };
+
 type Into = RestoreDestination & {
   readonly reuseName?: boolean;
   /** The restore's ID in the cluster. Without one, the volume is not marked as unfinished. */
@@ -53,12 +57,13 @@ export async function restoreVolume(
   blobs: BlobStore,
   saved: SavedVolume,
   into: Into,
-  step: RestorePhase<VolumePosition>,
+  step: RestorePhase<StagePosition>,
 ): Promise<void> {
   const client = new VolumeClient(into.cluster, into.timeoutMs);
-  if (!(await client.list()).some(({ name }) => name === saved.name))
-    await create(client, saved, into);
-  await fill(blobs, saved, into, step);
+  const found = (await client.list()).find(({ name }) => name === saved.name);
+  if (found === undefined) await create(client, saved, into);
+  // A volume that has its claim is complete, and takes no writes.
+  if (!found?.needsAssignment || isRestoredAsNew(saved)) await fillStages(blobs, saved, into, step);
   await restoreSettings(client, saved);
   await restoreClaim(client, saved);
   await restoreSchedule(client, saved);
@@ -76,12 +81,14 @@ export async function restoreVolumeLive(
   given: Into,
 ): Promise<void> {
   const { name } = saved;
-  const restore = restoreIdOf(JSON.stringify([saved.sizeBytes, saved.layers]));
+  const restore = restoreIdOf(
+    JSON.stringify([saved.sizeBytes, saved.layers, ...(saved.snapshots ?? [])]),
+  );
   const into = { ...given, restore };
   const client = new VolumeClient(into.cluster, into.timeoutMs);
   const { cluster } = await client.request("GET /status", {});
   const path = join(stateFolder(), "restores", Bun.SHA256.hash(`${cluster} ${name}`, "hex"));
-  type Entries = { stopped: VolumePosition & { readonly state: string } };
+  type Entries = { stopped: StagePosition & { readonly state: string } };
   const step = (await RestoreJournal.open<Entries>(path, saved)).step("stopped");
   const find = async (): Promise<VolumeAnswer | undefined> =>
     (await client.list()).find((each) => each.name === name);
@@ -92,13 +99,13 @@ export async function restoreVolumeLive(
     return `${found.allocatedBytes} bytes at ${newest}${found.isUnfinished ? ", marked" : ""}`;
   };
   const before = await find();
-  let position: VolumePosition = VOLUME_START;
+  let position: StagePosition = VOLUME_START;
   if (before?.isUnfinished && step.position?.state === stateOf(before)) position = step.position;
   else await create(client, saved, into);
   if (before !== undefined) into.logLine(`going on with the unfinished restore of ${name}`);
   await rm(path, { force: true }).catch(() => {});
   try {
-    await fill(blobs, saved, into, {
+    await fillStages(blobs, saved, into, {
       position,
       async save(reached) {
         position = reached;
@@ -113,7 +120,8 @@ export async function restoreVolumeLive(
     const keep = async (): Promise<boolean> => {
       const state = stateOf(found);
       const isDamage = error instanceof EngineError && error.code === "BACKUP_DAMAGED";
-      if (state === null || position.offset === 0 || isDamage) return false;
+      const hasBegun = position.offset > 0 || Boolean(found.snapshotCount);
+      if (state === null || !hasBegun || isDamage) return false;
       await makeDurableFolder(dirname(path), 0o700);
       await step.save({ ...position, state });
       return true;
@@ -124,7 +132,7 @@ export async function restoreVolumeLive(
       );
     else
       await client
-        .request("DELETE /volumes/:name", { name })
+        .request("DELETE /volumes/:name", { name, query: { snapshots: "true" } })
         .catch(() => into.logLine(`the volume ${name} is incomplete: delete it`));
     throw error;
   }
@@ -141,16 +149,20 @@ export async function restoreVolumeLive(
   await restoreSchedule(client, saved);
 }
 
-/** The most data that a saved volume can have. */
-export const savedBytesOf = ({ layers, sizeBytes }: SavedVolume): number =>
-  Math.min(
-    sizeBytes,
-    layers.reduce((sum, layer) => sum + layer.bytes, 0),
-  );
+/** The most data that a saved volume and its snapshots can have. */
+export const savedBytesOf = (saved: SavedVolume): number =>
+  imagesOf(saved)
+    .map(({ sizeBytes, layers }) =>
+      Math.min(
+        sizeBytes,
+        layers.reduce((sum, { bytes }) => sum + bytes, 0),
+      ),
+    )
+    .reduce((sum, bytes) => sum + bytes);
 
 /** Whether a volume comes back as new. It may have been formatted and used before its data was saved. */
-export const isRestoredAsNew = ({ claim, layers }: SavedVolume): boolean =>
-  claim?.wasNew === true && layers.every(({ bytes }) => bytes === 0);
+export const isRestoredAsNew = (saved: SavedVolume): boolean =>
+  saved.claim?.wasNew === true && savedBytesOf(saved) === 0;
 
 /** Gives a volume its claim back. That comes last, since the restore cannot write to a claimed volume. */
 async function restoreClaim(client: VolumeClient, { name, claim }: SavedVolume): Promise<void> {
@@ -181,7 +193,8 @@ async function restoreSettings(client: VolumeClient, saved: SavedVolume): Promis
 }
 
 async function create(client: VolumeClient, saved: SavedVolume, into: Into): Promise<void> {
-  const { name, sizeBytes, answer } = saved;
+  const { name, answer } = saved;
+  const { sizeBytes } = saved.snapshots?.[0] ?? saved;
   const { members } = await client.request("GET /status", {});
   const mirrors = Math.min(wantedMirrorsOf(saved), members.length);
   const isNew = isRestoredAsNew(saved) || undefined;
@@ -206,16 +219,69 @@ async function create(client: VolumeClient, saved: SavedVolume, into: Into): Pro
     );
 }
 
-async function fill(
+/** Writes the snapshots and then the volume. The snapshots that it has already say where to go on. */
+async function fillStages(
   blobs: BlobStore,
   saved: SavedVolume,
-  { cluster, timeoutMs, progress, restore }: Into,
+  into: Into,
+  step: RestorePhase<StagePosition>,
+): Promise<void> {
+  const { name, snapshots = [] } = saved;
+  const client = new VolumeClient(into.cluster, into.timeoutMs);
+  const images = imagesOf(saved);
+  const doneCount = (await client.request("GET /volumes/:name/snapshots", { name })).snapshots
+    .length;
+  const advance = into.progress(`volume ${name}`);
+  for (const [stage, image] of images.entries()) {
+    const { sizeBytes } = image;
+    if (stage >= doneCount) {
+      if (stage > 0)
+        await client.request("POST /volumes/:name/resize", { name, body: { sizeBytes } });
+      const position = (step.position?.stage ?? 0) === stage ? step.position : undefined;
+      const target = { ...into, name, advance, stage: images.length > 1 ? stage : undefined };
+      await fill(blobs, image, target, {
+        position,
+        save: (reached) => step.save({ ...reached, stage }),
+      });
+    }
+    const nextBase = snapshots.find(({ id }) => id === images[stage + 1]?.base)?.name;
+    const snapshot = snapshots[stage];
+    if (snapshot === undefined || nextBase === undefined || stage < doneCount - 1) continue;
+    const { id, takenMs } = snapshot;
+    const body = {
+      restore: into.restore,
+      stage,
+      takenMs,
+      isScheduled: isScheduledId(id),
+      nextBase,
+    };
+    const route = "POST /volumes/:name/snapshots/:snapshot/restore";
+    await tryEachNode(into.cluster, {
+      timeoutMs: into.timeoutMs,
+      // The rollback conflicts with a write that has not ended yet.
+      tryNext: [...TRANSIENT_CODES, "VOLUME_CONFLICT"],
+      ifOlder: "OLD_RELEASE",
+      ask: (node, leftMs) =>
+        callAdminPort(node, route, leftMs, { name, snapshot: snapshot.name, body }),
+    });
+  }
+}
+
+type Target = Into & {
+  readonly name: string;
+  readonly stage: number | undefined;
+  readonly advance: ReportBytes;
+};
+
+async function fill(
+  blobs: BlobStore,
+  image: SavedImage,
+  { cluster, timeoutMs, restore, name, stage, advance }: Target,
   step: RestorePhase<VolumePosition>,
 ): Promise<void> {
-  const advance = progress(`volume ${saved.name}`);
   let usual: ClientNode | null = null;
   const write = async ({ offset, data, position }: PositionedExtent): Promise<VolumePosition> => {
-    const request = { name: saved.name, query: { offset, restore }, body: data };
+    const request = { name, query: { offset, restore, stage }, body: data };
     const ask = async (node: ClientNode): Promise<void> => {
       for await (const _ of streamAdmin(node, "PUT /volumes/:name/data", timeoutMs, request));
       usual = node;
@@ -233,7 +299,7 @@ async function fill(
   let reached = step.position ?? VOLUME_START;
   let unsavedCount = 0;
   try {
-    for await (reached of mapInOrder(readSavedVolume(blobs, saved, reached), WRITES_MAX, write))
+    for await (reached of mapInOrder(readSavedImage(blobs, image, reached), WRITES_MAX, write))
       if (++unsavedCount % SAVE_WRITES === 0) await step.save(reached);
   } finally {
     await step.save(reached);

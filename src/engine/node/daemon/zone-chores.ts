@@ -33,12 +33,13 @@ export function startZoneChores(parts: ZoneChoreParts): () => void {
   const { node, zone, zones, replica, log, volumes, events } = parts;
   const others = new ZoneFile(node, log);
   const chores = new PeriodicJobs(events);
-  let passedOn: ClusterMap | null = null;
+  let passedOn: { readonly map: ClusterMap; readonly isTrial: boolean } | null = null;
   const passOn = (): void => {
     const map = replica.map();
-    if (map !== passedOn)
-      volumes.setLayout({ places: placesOf(map), leaving: leavingMembers(map) });
-    passedOn = map;
+    const { isTrial } = node;
+    if (map !== passedOn?.map || isTrial !== passedOn.isTrial)
+      volumes.setLayout({ places: placesOf(map), leaving: leavingMembers(map), isTrial });
+    passedOn = { map, isTrial };
     others.look(map);
   };
   passOn();

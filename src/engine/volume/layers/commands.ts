@@ -45,8 +45,14 @@ import {
 } from "./tree.ts";
 import { CHANGED, REGION_BLOCKS } from "./views.ts";
 
+/** A snapshot is dated now, unless a restore gives its time. */
+type SnapshotCommand = { readonly kind: "snapshot"; readonly takenMs?: number } & Pick<
+  Snapshot,
+  "id" | "name"
+>;
+
 export type LayerCommand =
-  | { readonly kind: "snapshot"; readonly id: number; readonly name: string }
+  | SnapshotCommand
   | { readonly kind: "forget"; readonly id: number }
   | { readonly kind: "rollback"; readonly id: number; readonly branch: number }
   | { readonly kind: "backup-snapshots" }
@@ -84,7 +90,7 @@ export function* runLayerCommand(owner: LayerOwner, command: LayerCommand): Task
   if (!owner.gateways.sessions.isOpen || !owner.state.isServing())
     throw suspendedError("it is not serving");
   if (command.kind === "flatten") return yield* owner.cleanup.flattening.request();
-  if (command.kind === "snapshot") yield* takeSnapshot(owner, command.id, command.name);
+  if (command.kind === "snapshot") yield* takeSnapshot(owner, command);
   else if (command.kind === "forget") yield* forget(owner, command.id);
   else yield* rollBack(owner, command.id, command.branch);
   yield* flushAll(owner);
@@ -110,8 +116,9 @@ function hasPlaceFor(name: string, { map, node }: OwnerState): boolean {
 }
 
 /** Takes a snapshot without pausing clients. Their writes go to the old head until the owner learns of the new one. */
-function* takeSnapshot(owner: LayerOwner, id: number, name: string): Task {
+function* takeSnapshot(owner: LayerOwner, command: SnapshotCommand): Task {
   const { state } = owner;
+  const { id, name } = command;
   yield* commitTree(owner, (tree, stamp) => {
     const { map, host } = state;
     const { snapshots, head: layer, branch } = tree;
@@ -124,7 +131,7 @@ function* takeSnapshot(owner: LayerOwner, id: number, name: string): Task {
         `${map.name} has ${SNAPSHOTS_MAX} snapshots, the most that a volume can have; delete one`,
       );
     const { sizeBytes } = map;
-    const takenMs = Math.floor(host.timeMs());
+    const takenMs = command.takenMs ?? Math.floor(host.timeMs());
     const snapshot = { id, name, layer, sizeBytes, takenMs, isReady: false, branch, stamp };
     return withHead({ ...tree, snapshots: [...snapshots, snapshot] }, layer, stamp);
   });

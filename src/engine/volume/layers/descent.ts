@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { LayerTree, Snapshot } from "../../wire/volume-layers.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { compareStamps, LAST_STAMP } from "../stamp.ts";
-import { isFinalSnapshotId } from "./identity.ts";
+import { isBackupId, isFinalSnapshotId } from "./identity.ts";
 import { snapshotOf, treeOf } from "./tree.ts";
 
 /** A snapshot's position in its volume's history: the branch, and the last transaction that it contains. */
@@ -22,20 +22,26 @@ export const changeTokenOf = ({ id, branch, stamp }: Snapshot): string =>
 export const isContentToken = (mark: string): boolean =>
   isFinalSnapshotId(Number.parseInt(mark, 10));
 
-/** Returns a change token's point in time, if the snapshot provably descends from it. Throws BAD_OPTION. */
+/**
+ * Returns the ID of a change token's snapshot while that is kept, since the layers then tell the exact
+ * difference. Otherwise it returns the token's point in time, if `later` provably descends from it.
+ * Throws BAD_OPTION.
+ */
 export function diffBaseOfToken(
   mark: string,
   node: Maps,
   map: VolumeMap,
   later: Snapshot,
-): SnapshotPoint | null {
+): number | SnapshotPoint | null {
   if (!/^\d{1,15}(\.\d{1,15}){3}$/.test(mark))
     throw new EngineError("BAD_OPTION", `${JSON.stringify(mark)} is not the mark of a snapshot`);
   const [id = 0, branch = 0, epoch = 0, seq = 0] = mark.split(".").map(Number);
   const moment = { branch, stamp: { epoch, seq } };
-  const isOfThisHistory = snapshotOf(map, id) !== undefined || treeOf(map).spent.includes(id);
-  if (!isContentToken(mark) || !isOfThisHistory) return null;
-  return descendsFrom(later, moment) && isCloneBaseIntact(node, map) ? moment : null;
+  const kept = snapshotOf(map, id);
+  const isOfThisHistory = kept !== undefined || treeOf(map).spent.includes(id);
+  if (!isContentToken(mark) || !isOfThisHistory || !isCloneBaseIntact(node, map)) return null;
+  if (kept !== undefined && !isBackupId(id) && !wasRecovered(kept)) return id;
+  return descendsFrom(later, moment) ? moment : null;
 }
 
 /** Whether `later` is known to descend from `earlier`. With equal stamps, either may be the later one. */

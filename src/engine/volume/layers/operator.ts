@@ -108,14 +108,18 @@ export function* findSnapshot({
   );
 }
 
-/** Takes a snapshot. Throws BAD_OPTION, NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED, UNAVAILABLE. */
-export function* takeSnapshot(options: SnapshotRequest): Task<SnapshotStatus> {
-  const { node, name, snapshot, timeoutMs } = options;
+export function checkSnapshotName(snapshot: string): void {
   if (!VOLUME_NAME.test(snapshot))
     throw new EngineError(
       "BAD_OPTION",
       `invalid snapshot name ${JSON.stringify(snapshot)}: use up to 64 lower-case letters, digits, ".", "_" and "-", starting with a letter or digit`,
     );
+}
+
+/** Takes a snapshot. Throws BAD_OPTION, NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED, UNAVAILABLE. */
+export function* takeSnapshot(options: SnapshotRequest): Task<SnapshotStatus> {
+  const { node, name, snapshot, timeoutMs } = options;
+  checkSnapshotName(snapshot);
   yield* findMap(node, name, timeoutMs);
   const command = { kind: "snapshot", id: node.host.random(), name: snapshot } as const;
   yield* commandOwner(node, name, command, timeoutMs);

@@ -39,8 +39,9 @@ export class SnapshotScheduler {
   tick(nowMs: number): void {
     const { state } = this.owner;
     const { map, host, tasks, scheduling } = state;
-    // A volume that is yet to be formatted has nothing worth a snapshot.
-    if (map.schedule === undefined || map.claim?.isNew === true) {
+    // A volume that is yet to be formatted has nothing worth a snapshot. In a trial, new snapshots
+    // would push out the restored ones.
+    if (map.schedule === undefined || map.claim?.isNew === true || host.layout().isTrial) {
       scheduling.lastMs = null;
       scheduling.obstacle = null;
       return;

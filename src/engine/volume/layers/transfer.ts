@@ -12,15 +12,16 @@ import {
   bodyBytes,
   DATA,
   DATA_BLOCKS_MAX,
+  HOLE,
   ITEMS_MAX,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
 import { findMap } from "../operator/owner-calls.ts";
-import { isRestoring, restoreOverError } from "../operator/restoring.ts";
 import { type BlockRange, dataOffset } from "../runs.ts";
 import { diffBaseOfToken } from "./descent.ts";
 import { findSnapshot, type SnapshotRequest } from "./operator.ts";
+import { type RestoreStage, requireStage } from "./restore-stages.ts";
 import { readSnapshot, requestExtents } from "./snapshot-disk.ts";
 import { readySnapshots } from "./tree.ts";
 import { CHANGED } from "./views.ts";
@@ -127,18 +128,18 @@ export function* changedRanges(
   return { ranges, isFull: since === null, next };
 }
 
-/** Writes data as a separate client, and flushes. With `restore`, it writes only while that restore is unfinished. */
+/** Writes data as a separate client, and flushes. Data of only zeros becomes a hole. Throws as `requireStage` does. */
 export function* writeBytes(
   options: SnapshotRequest,
   offset: number,
   data: Uint8Array,
-  restore: string | null = null,
+  stage: RestoreStage,
 ): Task<object> {
   const { node, name, timeoutMs } = options;
   const { host } = node;
   const map = yield* findMap(node, name, timeoutMs);
-  if (restore !== null && !(yield* isRestoring(options, map, restore)))
-    throw restoreOverError(name);
+  yield* requireStage(options, map, stage);
+  const kind = data.some((byte) => byte !== 0) ? DATA : HOLE;
   const pieces = piecesOf(offset, data.length, map.sizeBytes, WRITE_BLOCKS_MAX);
   const gateway = node.gatewayOf(map);
   const connection = gateway.join("admin port", "admin");
@@ -147,6 +148,17 @@ export function* writeBytes(
     yield* sleep(host, 1, "transfer");
     gateway.uplink.open();
   }
+  // A stage ends with a rollback, which waits for this connection or ends it.
+  if (stage.number !== null)
+    try {
+      yield* requireStage(options, yield* findMap(node, name, timeoutMs), {
+        ...stage,
+        restore: null,
+      });
+    } catch (error) {
+      connection.close(true);
+      throw error;
+    }
   const error = yield* until<IoError | null>((done) => {
     let left = pieces.length + 1;
     let failure = null as IoError | null;
@@ -162,10 +174,11 @@ export function* writeBytes(
       confirm: (confirmed) => confirmed(),
     };
     for (const range of pieces) {
-      const body = new Uint8Array(bodyBytes(DATA, range.count));
+      const body = new Uint8Array(bodyBytes(kind, range.count));
       const from = range.first * BLOCK_BYTES - offset;
-      body.set(data.subarray(from, from + range.count * BLOCK_BYTES), dataOffset(range, 0));
-      connection.write({ kind: DATA, ...range, body, keepHead: 0, keepTail: 0, done: end });
+      if (kind === DATA)
+        body.set(data.subarray(from, from + range.count * BLOCK_BYTES), dataOffset(range, 0));
+      connection.write({ kind, ...range, body, keepHead: 0, keepTail: 0, done: end });
     }
     connection.flush(end);
   });
