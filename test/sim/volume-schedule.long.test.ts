@@ -1,5 +1,5 @@
 /** Scheduled snapshots through failovers, wrong clocks, outages, full disks, clones and readers. */
-import { expect, setDefaultTimeout, test } from "bun:test";
+import { expect, setDefaultTimeout, spyOn, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { Disk } from "../../src/engine/volume/disk.ts";
@@ -50,6 +50,19 @@ test.each(["", "6h", "28", "28:6h", "06:30", "59s:1", "367d:1", "1h:0", "1h:101"
   "the schedule %j is refused",
   (text) => expect(() => parseSchedule(text)).toThrow("invalid snapshot schedule"),
 );
+
+test("a schedule rests in a trial, and goes on after the take-over", () => {
+  const { names, pass, owner, first } = scheduled("1m:1");
+  const { host } = owner().state;
+  const layout = host.layout();
+  const trial = spyOn(host, "layout").mockReturnValue({ ...layout, isTrial: true });
+  pass(2 * MINUTE_MS);
+  expect(names()).toEqual([first]);
+  trial.mockRestore();
+  pass(5_000);
+  expect(names()).toHaveLength(1);
+  expect(names()).not.toContain(first);
+});
 
 test("a schedule keeps its newest snapshots, and never touches a user's of a like name", () => {
   const { on, map, names, seen, pass, set, overdue, cluster } = scheduled("1m:2");

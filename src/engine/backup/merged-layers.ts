@@ -5,7 +5,7 @@ import { equalBytes, freeBuffer } from "../base/bytes.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import { decodeExtents, type Extent, WINDOW_BYTES } from "./extents.ts";
 import type { BlobStore } from "./repository/blobs.ts";
-import { type BlobList, readBlobList } from "./repository/lists.ts";
+import { readBlobList } from "./repository/lists.ts";
 import type { SavedImage, SavedLayers } from "./repository/manifest.ts";
 
 const ZEROS = new Uint8Array(BLOCK_BYTES);

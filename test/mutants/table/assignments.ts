@@ -70,5 +70,5 @@ export const assignmentMutants: readonly Mutant[] = [
     "isNewer ? distrustedClaim(map) : map.claim",
     "map.claim",
   ]),
-  tested("restores-data-as-new", "restore", ["layers.every(({ bytes }) => bytes === 0)", "true"]),
+  tested("restores-data-as-new", "restore", ["savedBytesOf(saved) === 0", "true"]),
 ];

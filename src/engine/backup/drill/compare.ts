@@ -70,7 +70,7 @@ export async function compareWithBackup(
   const { blobs, manifest } = backup;
   await compareKeys(backup, trial, findings);
   await compareObjects(backup, trial, findings);
-  for (const volume of manifest.volumes) await compareVolume(backup, volume, trial, findings);
+  for (const volume of manifest.volumes) await compareVolume(blobs, volume, trial, findings);
   await compareLog(backup, trial, findings);
   for (const name of manifest.skipped)
     findings.unchecked.push(`the volume ${name}, which the backup has left out`);
@@ -177,8 +177,8 @@ async function etagOfData(
  * Compares a volume's snapshots, and then one of the volume itself, which needs no assignment if it has a
  * claim. Each is read only where it differs from its base, which was compared before.
  */
-async function compareVolume(
-  { blobs }: OpenBackup,
+export async function compareVolume(
+  blobs: OpenBackup["blobs"],
   saved: SavedVolume,
   { cluster, timeoutMs, progress }: RestoreDestination,
   findings: DrillFindings,
