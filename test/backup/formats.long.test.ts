@@ -1,7 +1,8 @@
 /**
  * `fixtures/formats/backup-v1` and `backup-v2` hold backups of one-node clusters with the same data.
  * In each, the newest backup adds a layer to the volume. In `backup-v2`, backup 2 was pruned from
- * between 1 and 3. Their passphrase and keys protect nothing.
+ * between 1 and 3. `backup-v2-snapshots` has only a volume, which was rolled back to the first of its
+ * two snapshots. Their passphrases and keys protect nothing.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, rmSync } from "node:fs";
@@ -9,7 +10,7 @@ import { join } from "node:path";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { sdkAt } from "../s3/cluster.ts";
-import { MIB } from "../volume/raw-nbd.ts";
+import { BLOCK, MIB } from "../volume/raw-nbd.ts";
 import { backup, backupJson, create, failureOf, SigningCluster } from "./backups.ts";
 import { must } from "./contents.ts";
 
@@ -74,4 +75,21 @@ test("a backup of format 2 is verified and restored, and its mark explains the p
   await expectSavedData(cluster, 33);
   rmSync(join(folder.path, "pruned"), { recursive: true });
   expect(failureOf(await backup(["verify", ...from]))).toMatch(/^7 BACKUP_DAMAGED.*backups\/2/);
+});
+
+test("a backup with snapshots is restored", async () => {
+  await using folder = await emptyFolder();
+  const from = ["--from", copyOf("backup-v2-snapshots", folder.path)];
+  await using cluster = await SigningCluster.restored([...from, "--nodes", "1"]);
+  using clients = new NodeClients(cluster, "a");
+  for (const [name, blocks] of Object.entries({
+    "data:first": "aaaa",
+    "data:second": "abaa",
+    data: "aaca",
+  })) {
+    using disk = await clients.attach(name);
+    expect((await disk.read(0, 4 * BLOCK)).toString()).toBe(
+      blocks.replaceAll(/./g, (each) => each.repeat(BLOCK)),
+    );
+  }
 });

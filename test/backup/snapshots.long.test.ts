@@ -3,7 +3,12 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
 import { compareVolume, DrillFindings } from "../../src/engine/backup/drill/compare.ts";
 import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
-import { imagesOf, type SavedVolume } from "../../src/engine/backup/repository/manifest.ts";
+import {
+  encodeManifest,
+  imagesOf,
+  type Manifest,
+  type SavedVolume,
+} from "../../src/engine/backup/repository/manifest.ts";
 import { Repository } from "../../src/engine/backup/repository/repository.ts";
 import { restoreVolumeLive } from "../../src/engine/backup/restore/volume.ts";
 import { saveRows } from "../../src/engine/backup/rows.ts";
@@ -134,6 +139,13 @@ test("snapshots return through trims, growth and rollbacks, and share their bloc
   await write("tree", 701, 1);
   const { saved, readBlocks } = await save("tree");
   expect([storedBlocks(saved), readBlocks]).toEqual([[64, 2, 2, 11, 3, 1], 83]);
+  // Earlier releases keep the blobs that a stored manifest names in its volumes' layers.
+  const { volumes } = JSON.parse(
+    encodeManifest({ volumes: [saved] } as unknown as Manifest),
+  ) as Manifest;
+  expect(volumes.flatMap(({ layers }) => layers)).toEqual(
+    expect.arrayContaining(imagesOf(saved).flatMap(({ layers }) => layers)),
+  );
   expect(await restore(saved, "tree-2")).toEqual(await contentsOf("tree"));
   const held = async (name: string) => (await snapshotsOf(name)).map(({ heldBytes }) => heldBytes);
   const allocated = async (name: string) =>
@@ -161,6 +173,18 @@ test("a later backup reads no saved snapshot again, also after those below it ar
   expect(third.saved.snapshots).toEqual(second.saved.snapshots);
   expect(third.readBlocks).toBeLessThanOrEqual(1);
   expect(await restore(third.saved, "rolling-2")).toEqual(await contentsOf("rolling"));
+});
+
+test("saved snapshots are not trusted after another history, and a large change is found in the data", async () => {
+  await createWithHistory("doubted");
+  const { saved } = await save("doubted");
+  const [s1, s2, s3] = saved.snapshots!;
+  const snapshots = [s1!, { ...s2!, layers: s3!.layers }, s3!];
+  await write("doubted", 4, 500, true);
+  const later = await save("doubted", { ...saved, snapshots, mark: `${2 ** 49 + 1}.0.1.1` });
+  // Of the trimmed blocks, only those that had data are stored.
+  expect(storedBlocks(later.saved)).toEqual([64, 2, 2, 64]);
+  expect(await restore(later.saved, "doubted-2")).toEqual(await contentsOf("doubted"));
 });
 
 test("a snapshot that is deleted or replaced during a backup is left out, as are temporary ones", async () => {

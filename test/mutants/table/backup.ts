@@ -361,4 +361,35 @@ export const backupMutants: readonly Mutant[] = [
       ["backup/published-log", 'longer.mustAgreeWith(head, "its own checkpoint")', "undefined"],
     ],
   },
+  {
+    name: "backup.snapshots-of-another-history",
+    test: ["backup/snapshots", "not trusted"],
+    edits: [["backup/volume-saver", "page?.value?.isFull === false", "true"]],
+  },
+  {
+    name: "backup.replaced-snapshot-saved",
+    test: ["backup/snapshots", "deleted or replaced"],
+    edits: [["backup/volume-saver", "Number.parseInt(mark, 10) === id", "true"]],
+  },
+  {
+    name: "backup.prune-drops-snapshots",
+    test: ["backup/snapshots", "a prune keeps"],
+    edits: [["backup/repository/manifest", "volumes.flatMap(imagesOf)", "volumes"]],
+  },
+  {
+    name: "restore.write-of-another-stage",
+    test: ["backup/snapshots", "an interrupted restore"],
+    edits: [
+      [
+        "volume/layers/restore-stages",
+        "treeOf(map).branch !== branchOfStage(map, number)",
+        "false",
+      ],
+    ],
+  },
+  {
+    name: "restore.trial-runs-schedule",
+    test: ["sim/volume-schedule", "rests in a trial"],
+    edits: [["volume/layers/scheduler", "host.layout().isTrial", "false"]],
+  },
 ];

@@ -120,7 +120,7 @@ export async function restoreVolumeLive(
     const keep = async (): Promise<boolean> => {
       const state = stateOf(found);
       const isDamage = error instanceof EngineError && error.code === "BACKUP_DAMAGED";
-      const hasBegun = position.offset > 0 || Boolean(found.snapshotCount);
+      const hasBegun = position.offset > 0 || (position.stage ?? 0) > 0;
       if (state === null || !hasBegun || isDamage) return false;
       await makeDurableFolder(dirname(path), 0o700);
       await step.save({ ...position, state });
