@@ -237,7 +237,11 @@ test("a map that is older than its mirrors is neither new nor assigned", () => {
 
 test("a restore makes a volume new only if it was, and has no data", () => {
   const isNew = (wasNew: boolean, bytes: number) =>
-    isRestoredAsNew({ claim: { wasNew }, layers: [{ bytes: 0 }, { bytes }] } as never);
+    isRestoredAsNew({
+      sizeBytes: 4_096,
+      claim: { wasNew },
+      layers: [{ bytes: 0 }, { bytes }],
+    } as never);
   expect([isNew(true, 0), isNew(true, 4_096), isNew(false, 0)]).toEqual([true, false, false]);
 });
 
