@@ -1,5 +1,5 @@
 /** The snapshots of volumes in backups: what is read, stored and restored. One node serves all tests. */
-import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
 import { compareVolume, DrillFindings } from "../../src/engine/backup/drill/compare.ts";
 import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
@@ -52,6 +52,14 @@ type Listed = {
 };
 const volume = <T>(line: string): Promise<T> => live.run<T>("volume", ...line.split(" "));
 const snapshotsOf = (name: string): Promise<Listed[]> => volume(`snapshot list ${name}`);
+
+// In this order a clone goes before its origin.
+beforeEach(async () => {
+  for (const { name } of (await volume<{ name: string }[]>("list")).sort((a, b) =>
+    a.name.localeCompare(b.name),
+  ))
+    await volume(`delete ${name} --snapshots`);
+}, 120_000);
 
 async function write(name: string, first: number, count: number, isTrim = false): Promise<void> {
   using disk = await live.attach(name);
@@ -247,10 +255,6 @@ test("an interrupted restore goes on at its stage, and takes no write of another
 });
 
 test("a prune keeps what only a snapshot has, and a drill finds a snapshot that differs", async () => {
-  for (const { name } of (await volume<{ name: string }[]>("list")).sort((a, b) =>
-    a.name.localeCompare(b.name),
-  ))
-    await volume(`delete ${name} --snapshots`);
   await createWithHistory("kept");
   await write("kept", 300, 64);
   await volume("snapshot create kept aside");

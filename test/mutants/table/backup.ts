@@ -378,7 +378,7 @@ export const backupMutants: readonly Mutant[] = [
   },
   {
     name: "restore.write-of-another-stage",
-    test: ["backup/snapshots", "an interrupted restore"],
+    test: ["sim/volume-restore-stages", "a late write"],
     edits: [
       [
         "volume/layers/restore-stages",
