@@ -140,6 +140,7 @@ helmTest(
     expect(rights.filter(({ role }) => role === "cairn-csi-node")).toMatchObject([
       { resources: ["nodes"], verbs: ["get"] },
       { resources: ["namespaces"], resourceNames: ["kube-system"], verbs: ["get"] },
+      { resources: ["leases"], resourceNames: ["volumes.cairn"], verbs: ["get"] },
     ]);
   },
 );

@@ -12,7 +12,16 @@ import { presentMounts } from "../../src/engine/os/mounts.ts";
 import { eventually, until } from "../cluster/eventually.ts";
 import { TlsCluster } from "../node/tls/cluster.ts";
 import { callSocket, memoryMibOf, PluginProcess, sendBody } from "./plugin-process.ts";
-import { claim, FILE_SYSTEM, MIB, nodeObject, RAW_BLOCKS, shown, TAINTED } from "./requests.ts";
+import {
+  claim,
+  FakeLease,
+  FILE_SYSTEM,
+  MIB,
+  nodeObject,
+  RAW_BLOCKS,
+  shown,
+  TAINTED,
+} from "./requests.ts";
 
 setDefaultTimeout(240_000);
 
@@ -67,18 +76,26 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
   const ownMounts = (): string[] =>
     presentMounts().flatMap(({ point }) => (point.startsWith(at()) ? [point] : []));
 
-  function serveNodes(): number {
+  function serveNodes(lease: FakeLease): number {
     const seeds = [authoritySeedOf(new Uint8Array(32).fill(7))] as const;
     const holder = { name: "api", names: ["127.0.0.1"] };
     const pem = issueNodeCertificate(seeds, holder, validityAt(Date.now(), 3_600_000));
-    mkdirSync(at("account"));
+    mkdirSync(at("account"), { recursive: true });
     writeFileSync(at("account", "ca.crt"), authorityBundleOf(seeds));
     writeFileSync(at("account", "token"), "pod-token\n");
-    const fetch = ({ url, headers }: Request): Response => {
+    const fetch = async (request: Request): Promise<Response> => {
+      const { url, headers, method } = request;
       const [kind, name = ""] = new URL(url).pathname.split("/").slice(-2);
       if (headers.get("authorization") !== "Bearer pod-token")
         return Response.json({}, { status: 401 });
       if (kind === "namespaces") return Response.json({ metadata: { name, uid: site } });
+      if (kind === "leases") {
+        const { status, body } = lease.answer(
+          name,
+          method === "PUT" ? await request.json() : undefined,
+        );
+        return Response.json(body, { status });
+      }
       if (nodes.has(name)) return Response.json(shown(nodes.get(name)!)(name).body);
       return Response.json({ kind: "Status", details: { name } }, { status: 404 });
     };
@@ -98,7 +115,7 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
       ...live.bench.env,
       CAIRN_CA: at("ca.pem"),
       KUBERNETES_SERVICE_HOST: "127.0.0.1",
-      KUBERNETES_SERVICE_PORT: String(serveNodes()),
+      KUBERNETES_SERVICE_PORT: String(serveNodes(new FakeLease())),
     };
     [controller, m1] = [
       start("controller", "controller"),
@@ -162,6 +179,45 @@ describe.skipIf(!hasTools)("the driver, with root and nbdfuse", () => {
     await unmount(m1, old);
     await controller.ok("DeleteVolume", old);
     expect([ownMounts(), readdirSync(at("m1"))]).toEqual([[], ["plugin.lock"]]);
+  });
+
+  test("a copy of this Kubernetes deletes nothing, and doctor names a volume that its keys lack", async () => {
+    const names = ["pvc-bound", "pvc-lost", "pvc-new", "pvc-renamed"];
+    for (const name of names) {
+      const parameters = {
+        "csi.storage.k8s.io/pvc/name": name,
+        "csi.storage.k8s.io/pvc/namespace": "shop",
+      };
+      await controller.ok("CreateVolume", claim(name, 16, { parameters }));
+    }
+    const markOf = async (): Promise<string> =>
+      JSON.parse((await live.probe("b", "/volumes/pvc-lost?consistency=linearizable")).text)
+        .siteMark;
+    await eventually(markOf, Boolean, 60_000);
+    const own = env;
+    env = { ...own, KUBERNETES_SERVICE_PORT: String(serveNodes(new FakeLease())) };
+    await using copy = await start("copy", "controller").reports("ready");
+    env = own;
+    const refusal = await copy.call("DeleteVolume", { volumeId: "pvc-lost" });
+    expect(refusal.message).toContain("older copy");
+
+    const lost = async (): Promise<string[]> =>
+      JSON.parse((await live.probe("a", "/doctor")).text).lostClaims;
+    await live.ok("kv", "put", "/registry/namespaces/kube-system", "the UID of another");
+    expect(await lost()).toEqual([]);
+    const objects = {
+      "namespaces/kube-system": `uid ${site}`,
+      "persistentvolumes/pvc-bound": "",
+      "persistentvolumes/by-hand": "handle pvc-renamed",
+      "persistentvolumeclaims/shop/pvc-new": "uid new",
+      "persistentvolumeclaims/shop/pvc-lost": "an older claim of that name",
+    };
+    for (const [key, value] of Object.entries(objects))
+      await live.ok("kv", "put", `/registry/${key}`, value);
+    await eventually(lost, (found) => found.join() === "pvc-lost");
+    const { stdout } = await live.bench.run("doctor");
+    expect(stdout).toContain("volume pvc-lost has lost its claim shop/pvc-lost");
+    for (const volumeId of names) await controller.ok("DeleteVolume", { volumeId });
   });
 
   test("an aborted ext4 is mounted anew for the next pod, once the old one has left", async () => {

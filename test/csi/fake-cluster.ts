@@ -1,6 +1,7 @@
 /** The volume routes over volumes in memory, with the cluster's own rules for assignments. */
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
+import { originOf } from "../../src/engine/csi/ownership.ts";
 import { connectionIdOf } from "../../src/engine/sim/volume/attached.ts";
 import {
   asFormatted,
@@ -36,6 +37,8 @@ export class FakeCluster {
   /** Whether the mirrors have room for the copy that flattens a clone. */
   hasRoom = true;
   state = "ok";
+  /** The newest mark of each Kubernetes. */
+  readonly siteMarks = new Map<string, string>();
   /** For each machine, the attachments that are connected to a volume. */
   readonly connected = new Set<(volume: string) => string[]>();
 
@@ -53,13 +56,20 @@ export class FakeCluster {
     const snapshotCount = [...snapshots.values()].filter((each) => !each.isScheduled).length;
     const counts = { sizeBytes: map.sizeBytes, snapshotCount };
     const origin = parent && "a snapshot";
-    return { name, ...counts, origin, state: this.state, clients, ...claimStatus(map) };
+    const { site } = originOf(claimStatus(map));
+    const siteMark = site === null ? undefined : (this.siteMarks.get(site) ?? "");
+    return { name, ...counts, origin, state: this.state, clients, ...claimStatus(map), siteMark };
   }
 
   answer(route: string, { name, snapshot, body, query }: Json): Json {
     if (route === "GET /volumes")
       return { volumes: [...this.volumes.keys()].map((each) => this.status(each)) };
     if (route === "POST /volumes") return this.create(body, { fileSystemBytes: 0, data: [] }, null);
+    if (route === "POST /csi/site-mark") {
+      const status = this.status(body.name);
+      if (body.mark > status["siteMark"]) this.siteMarks.set(originOf(status).site!, body.mark);
+      return {};
+    }
     const volume = this.volume(name);
     const { map, snapshots } = volume;
     switch (route.replace("/volumes/:name", "")) {

@@ -32,3 +32,25 @@ export const deleted = (name: string) => ({
   status: 404,
   body: { kind: "Status", details: { name } },
 });
+
+type Lease = { metadata: { name: string; resourceVersion?: string }; spec: object };
+
+/** The driver's Lease in one API server, which refuses a write that is based on an older version. */
+export class FakeLease {
+  private stored: Lease | null = null;
+
+  answer(name: string, replacement?: object): { status: number; body: unknown } {
+    if (replacement === undefined)
+      return this.stored === null ? deleted(name) : { status: 200, body: this.stored };
+    const { metadata, spec } = replacement as Lease;
+    const version = this.stored?.metadata.resourceVersion;
+    if (metadata.resourceVersion !== version) return { status: 409, body: {} };
+    this.stored = { metadata: { name, resourceVersion: `${Number(version ?? 0) + 1}` }, spec };
+    return { status: version === undefined ? 201 : 200, body: this.stored };
+  }
+
+  /** The Lease as a snapshot of etcd has it. */
+  copy(): FakeLease {
+    return Object.assign(new FakeLease(), { stored: this.stored });
+  }
+}

@@ -21,7 +21,7 @@ import { ATTACHMENT_DIGITS } from "../../src/engine/csi/ownership.ts";
 import type { RetryDeps } from "../../src/engine/csi/retry.ts";
 import { FakeCluster, type Json } from "./fake-cluster.ts";
 import { FakeMachine, type Step } from "./fake-machine.ts";
-import { deleted, FILE_SYSTEM, nodeObject, shown } from "./requests.ts";
+import { deleted, FakeLease, FILE_SYSTEM, nodeObject, shown } from "./requests.ts";
 
 export const FAULTS = ["error before", "error after", "kill before", "kill after"] as const;
 export type Fault = (typeof FAULTS)[number];
@@ -51,6 +51,7 @@ export class CsiWorld {
   /** What the API server says about any Node. */
   nodeReply: (name: string) => ObjectReply | null = shown(nodeObject("True"));
   readonly persistentVolumes = new Map<string, object>();
+  lease = new FakeLease();
   /** Chooses the fault of each step. */
   faultAt: (step: string) => Fault | null = () => null;
   /** The UID of kube-system, and the digest of the authority. A plugin keeps those of its start. */
@@ -162,7 +163,8 @@ export class CsiWorld {
     };
     const request = (route: string, args: Json) =>
       step(route, () => this.cluster.answer(route, args));
-    const fetchObject: FetchObject = async (kind, name) => {
+    const fetchObject: FetchObject = async (kind, name, replacement) => {
+      if (kind === "leases") return step("lease", () => this.lease.answer(name, replacement));
       if (kind === "nodes") return this.nodeReply(name);
       if (kind === "namespaces")
         return { status: 200, body: { metadata: { name, uid: this.site } } };

@@ -22,6 +22,7 @@ import {
 import type { CsiHandlers } from "../../engine/csi/messages.ts";
 import { CsiNode } from "../../engine/csi/node.ts";
 import { ATTACHMENT_DIGITS } from "../../engine/csi/ownership.ts";
+import { SiteMarkKeeper } from "../../engine/csi/site-mark.ts";
 import { markBoundVolumes } from "../../engine/csi/unmarked.ts";
 import { serveCsiSocket } from "../../engine/node/csi/grpc.ts";
 import { pause } from "../../engine/os/pause.ts";
@@ -37,6 +38,8 @@ const TOKEN_POLL_MS = 5_000;
 const CHECK_MS = 2_000;
 /** The names that Kubernetes allows for a Node. */
 const MACHINE_NAME = /^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$/;
+
+const randomText = (): string => randomBytes(ATTACHMENT_DIGITS / 2).toString("hex");
 
 async function openAccess(ctx: ControllerContext): Promise<CsiClusterAccess> {
   const { cluster, timeoutMs } = ctx;
@@ -67,7 +70,9 @@ export async function serveController(ctx: ControllerContext): Promise<void> {
   const cluster = await openAccess(ctx);
   const deps = { cluster, kubernetes: kubernetesApiOf(ctx.options["service-account"]) };
   using _socket = await listen(ctx, controllerHandlers(deps));
-  void markBoundVolumes({ ...deps, sleep: pause, logLine: ctx.logLine }, ctx.signal);
+  const background = { ...deps, sleep: pause, logLine: ctx.logLine, randomText };
+  void markBoundVolumes(background, ctx.signal);
+  void new SiteMarkKeeper(background).run(ctx.signal);
   await runUntilSignal(ctx, cluster);
 }
 
@@ -119,7 +124,7 @@ export async function serveNode(ctx: NodeContext): Promise<void> {
     records: recordsIn(folder),
     mounts: options["stand-in"] ? STAND_IN_MOUNTS : LINUX_MOUNTS,
     sleep: pause,
-    randomText: () => randomBytes(ATTACHMENT_DIGITS / 2).toString("hex"),
+    randomText,
   });
   {
     await using stack = new AsyncDisposableStack();

@@ -329,6 +329,8 @@ export const owedSchema = {
 };
 
 export const machineSchema = {
+  /** The volumes whose Kubernetes has its keys in this cluster, and no longer knows them. */
+  lostClaims: optional(texts),
   /** For each job, one piece of background work that is blocked. */
   backlog: optional(list(owedSchema)),
   /** The requests that have waited long, without their keys. */
@@ -463,6 +465,8 @@ export const volumeSchema = {
   isNew: optional(flag),
   claim: optional(orNull(text)),
   claimOrigin: optional(orNull(text)),
+  /** The newest mark of the volume's Kubernetes, in a linearizable read. It is empty before the first. */
+  siteMark: optional(text),
 };
 export type VolumeAnswer = ReceivedJson<typeof volumeSchema>;
 

@@ -27,6 +27,7 @@ const KINDS: Readonly<Partial<Record<AdminRouteName, LineKind | null>>> = {
   "ANY /v3/*": null,
   "POST /backup/hold": null,
   "POST /backup/chunks": null,
+  "POST /csi/site-mark": null,
   "POST /drain/wait": null,
   "POST /log/receipt-keys": null,
   "POST /s3/check-issuer": null,

@@ -401,6 +401,7 @@ export const ROUTES = {
     answer: { ranges: list({ offset: uint, bytes: uint }), isFull: flag, next: uint },
   },
   "GET /volumes/:name/snapshots/:snapshot/data": { query: ["offset", "length"] },
+  "POST /csi/site-mark": { isRepeatable: true, body: { name: text, mark: text }, answer: {} },
 
   "GET /s3/status": { who: "reader", answer: s3Status },
   "GET /s3/access": {

@@ -15,7 +15,9 @@ export const GRANTS_HINT = "`cairn token list` shows the administrator each toke
 
 /** Whether a token with a grant for volumes may call a route. The status tells `volume attach` the members. */
 export const isRouteForVolumes = (route: AdminRouteName | undefined): boolean =>
-  route === "GET /status" || route?.includes(" /volumes") === true;
+  route === "GET /status" ||
+  route === "POST /csi/site-mark" ||
+  route?.includes(" /volumes") === true;
 
 /** Throws NOT_ALLOWED unless the caller may use the volume in a request's path, and the one that it creates. */
 export function mustHaveVolumeGrants(

@@ -27,6 +27,7 @@ import {
   volumeNameOf,
   volumeUseOf,
 } from "./requests.ts";
+import { checkNotCopy } from "./site-mark.ts";
 import {
   ensureSnapshot,
   findSnapshot,
@@ -48,6 +49,7 @@ export type ControllerDeps = { readonly cluster: CsiCluster; readonly kubernetes
 async function ownVolume(deps: ControllerDeps, name: string): Promise<VolumeAnswer> {
   const found = await deps.cluster.request("GET /volumes/:name", { name });
   checkNotForeign(found, await deps.kubernetes.site());
+  await checkNotCopy(found, deps.kubernetes);
   return found;
 }
 
@@ -57,6 +59,7 @@ async function deleteVolume({ cluster, kubernetes }: ControllerDeps, name: strin
   const { assignment } = found;
   const site = await kubernetes.site();
   checkMayDelete(found, site);
+  await checkNotCopy(found, kubernetes);
   const machine = holdingMachine(found, site);
   if (machine !== null) checkGivenUp(found, await fateOfMachine(kubernetes, machine));
   const snapshots = found.snapshotCount === 0 ? [] : await snapshotsOf(cluster, name);
@@ -80,6 +83,7 @@ async function deleteSnapshot(deps: ControllerDeps, named: SnapshotName): Promis
   const found = await findVolume(cluster, named.name);
   if (found === null || !(await unlessRefused(findSnapshot(cluster, named), "NOT_FOUND"))) return;
   checkMayDeleteSnapshot(found, await kubernetes.site());
+  await checkNotCopy(found, kubernetes);
   await removeSnapshot(cluster, named);
 }
 

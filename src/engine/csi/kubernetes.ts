@@ -3,20 +3,25 @@
  */
 import { isObject } from "../base/shape.ts";
 import { CsiError } from "./errors.ts";
-import { type MachineFate, OUT_OF_SERVICE, type Site } from "./ownership.ts";
+import { CSI_DRIVER_NAME } from "./identity.ts";
+import { type MachineFate, OUT_OF_SERVICE, SITE_MARK, type Site } from "./ownership.ts";
 
 /** The API server's answer to a request for an object. */
 export type ObjectReply = { readonly status: number; readonly body: unknown };
-export type ObjectKind = "namespaces" | "nodes" | "persistentvolumes";
-/** Requests an object. The result is null if the driver runs outside Kubernetes. */
-export type FetchObject = (kind: ObjectKind, name: string) => Promise<ObjectReply | null>;
+export type ObjectKind = "namespaces" | "nodes" | "persistentvolumes" | "leases";
+/** Requests an object, or stores `replacement` as that. The result is null if the driver runs outside Kubernetes. */
+export type FetchObject = (
+  kind: ObjectKind,
+  name: string,
+  replacement?: object,
+) => Promise<ObjectReply | null>;
 export type KubernetesApi = {
   readonly fetchObject: FetchObject;
   site(): Promise<Site>;
 };
 
 /** This namespace cannot be deleted, so its UID lasts as long as its Kubernetes. */
-const LASTING_NAMESPACE = "kube-system";
+export const LASTING_NAMESPACE = "kube-system";
 const OUTSIDE_KUBERNETES = "standalone";
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -65,6 +70,44 @@ export async function fateOfMachine(api: KubernetesApi, machine: string): Promis
   const isTainted =
     Array.isArray(taints) && taints.some((each) => fieldAt(each, "key") === OUT_OF_SERVICE);
   return isTainted ? "out-of-service" : "kept";
+}
+
+export async function isMachineReady(api: KubernetesApi, machine: string): Promise<boolean> {
+  const reply = await api.fetchObject("nodes", machine);
+  const conditions = fieldAt(reply && objectIn(reply, "nodes", machine), "status", "conditions");
+  const isReady = (each: unknown): boolean =>
+    fieldAt(each, "type") === "Ready" && fieldAt(each, "status") === "True";
+  return Array.isArray(conditions) && conditions.some(isReady);
+}
+
+/** The driver's Lease in the lasting namespace. Its mark is empty, and it has no version, before its first write. */
+export type MarkLease = { readonly mark: string; readonly resourceVersion: unknown };
+
+/** The result is null outside Kubernetes. */
+export async function readMarkLease(api: KubernetesApi): Promise<MarkLease | null> {
+  const reply = await api.fetchObject("leases", CSI_DRIVER_NAME);
+  if (reply === null) return null;
+  const lease = objectIn(reply, "leases", CSI_DRIVER_NAME);
+  const mark = fieldAt(lease, "spec", "holderIdentity");
+  return {
+    mark: typeof mark === "string" && SITE_MARK.test(mark) ? mark : "",
+    resourceVersion: fieldAt(lease, "metadata", "resourceVersion"),
+  };
+}
+
+/** Throws UNAVAILABLE, also if another controller has written the Lease since it was read. */
+export async function writeMarkLease(api: KubernetesApi, lease: MarkLease): Promise<void> {
+  const reply = await api.fetchObject("leases", CSI_DRIVER_NAME, {
+    apiVersion: "coordination.k8s.io/v1",
+    kind: "Lease",
+    metadata: { name: CSI_DRIVER_NAME, resourceVersion: lease.resourceVersion },
+    spec: { holderIdentity: lease.mark },
+  });
+  if (reply?.status === 200 || reply?.status === 201) return;
+  throw new CsiError(
+    "UNAVAILABLE",
+    `Kubernetes answers ${reply?.status} to a write of the Lease ${LASTING_NAMESPACE}/${CSI_DRIVER_NAME}`,
+  );
 }
 
 /**

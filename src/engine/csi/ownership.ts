@@ -13,6 +13,8 @@ export const OUT_OF_SERVICE = "node.kubernetes.io/out-of-service";
 export const ATTACHMENT_DIGITS = 24;
 /** The length of the digest of an API server's authority, with which the attachments of 0.9.0 begin. */
 export const AUTHORITY_DIGITS = 8;
+/** A site's mark is a count of ten digits, and eight random ones that settle a tie. Marks compare as texts. */
+export const SITE_MARK = /^\d{10}[0-9a-f]{8}$/;
 
 const DRIVER_ATTACHMENT = new RegExp(`^(.+)-[0-9a-f]{${ATTACHMENT_DIGITS}}$`);
 const DRIVER_REQUEST = "csi:";
@@ -46,6 +48,9 @@ const transferLine = ({ name }: ClaimedVolume, site: Site): string =>
   `\`cairn csi transfer ${name} --to ${site.name}\``;
 
 export const newAttachment = (site: Site, digits: string): string => `${site.name}-${digits}`;
+
+export const markAfter = (mark: string, digits: string): string =>
+  String(Number(mark.slice(0, 10)) + 1).padStart(10, "0") + digits.slice(-8);
 
 export const newOrigin = (digest: string, site: Site): string =>
   originText(DRIVER_REQUEST + digest, site.name);

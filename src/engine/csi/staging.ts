@@ -19,6 +19,7 @@ import {
   originInUseBy,
 } from "./ownership.ts";
 import type { VolumeUse } from "./requests.ts";
+import { checkNotCopy } from "./site-mark.ts";
 import { AttachSupervisor, type SupervisorDeps } from "./supervisor.ts";
 
 export type StagingDeps = Omit<SupervisorDeps, "markLost"> & {
@@ -76,6 +77,7 @@ export class VolumeStaging {
     const { attachment } = found.assignment;
     const isRecorded = record?.attachment === attachment;
     if (!isRecorded && !isAssignedBy(found, await kubernetes.site())) return;
+    if (!isRecorded) await checkNotCopy(found, kubernetes);
     await this.mark(found);
     if (record !== null) return;
     checkGivenUp(found, "restarted");
@@ -132,6 +134,7 @@ export class VolumeStaging {
     const site = await kubernetes.site();
     const found = await cluster.request("GET /volumes/:name", { name: volume });
     const holder = holdingMachine(found, site);
+    await checkNotCopy(found, kubernetes);
     if (holder === machine) checkGivenUp(found, "restarted");
     else if (holder !== null) checkGivenUp(found, await fateOfMachine(kubernetes, holder));
     const drawn = { volume, attachment: newAttachment(site, randomText()), isBlock };

@@ -4,6 +4,7 @@
  */
 
 import type { AnswerTo } from "../admin/table.ts";
+import { escapeLine } from "../base/text.ts";
 import * as machines from "./machines.ts";
 import type { DoctorFinding, Problem } from "./overview.ts";
 import { LOG_SECONDARIES, quorumFix, quorumGist, quorumText } from "./quorums.ts";
@@ -39,7 +40,7 @@ export function runDoctorChecks(survey: Survey): Readonly<Record<string, readonl
     "key-files": [...machines.checkKeyFiles(survey), ...machines.checkSeals(survey)],
     quorums: margins(survey),
     log: [...shared("log"), ...refusedTakeovers(survey), ...rekorFindings(survey)],
-    volumes: [...shared("volumes"), ...answerModes(survey)],
+    volumes: [...shared("volumes"), ...answerModes(survey), ...lostClaims(survey)],
     s3: [
       ...shared("s3"),
       ...heldGarbage(survey),
@@ -159,6 +160,19 @@ const answerModes = ({ volumes }: Survey): Found[] =>
       gist: `volume ${name} has the answer mode window`,
       fix: `run \`cairn volume set ${name} --answer applied\``,
     }));
+
+/** A node that is behind may lack a new PersistentVolume, so only the leader's report counts. */
+const lostClaims = ({ nodes, volumes }: Survey): Found[] => {
+  const leader = nodes.find(({ status }) => status?.paxos?.isSettledLeader === true);
+  return (volumes ?? [])
+    .filter(({ name }) => leader?.facts?.lostClaims?.includes(name))
+    .map(({ name, claim }) => ({
+      node: null,
+      problem: `volume ${name} has lost its claim${claim ? ` ${escapeLine(claim)}` : ""}: its Kubernetes has no PersistentVolume for it`,
+      gist: `volume ${name} has lost its claim`,
+      fix: `give it to a new claim (docs/kubernetes-volumes.md), keep it with \`cairn volume set ${name} --no-claim\`, or delete it with \`cairn volume delete ${name}\``,
+    }));
+};
 
 /** Reports suspended garbage collection, but only if there are buckets, since every recovery suspends it. */
 function heldGarbage({ s3 }: Survey): Found[] {

@@ -65,6 +65,8 @@ export type VolumeStatus = ClaimStatus & {
   readonly origin: string | null;
   /** Set while a restore keeps clients out. Only a list or a status of the admin port reports this. */
   readonly isUnfinished: true | undefined;
+  /** The mark of its Kubernetes, which only the admin port adds. */
+  readonly siteMark: string | undefined;
   /** Why the volume is suspended, or null. */
   readonly reason: string | null;
   readonly window: { bytes: number; bytesMax: number; count: number; notDurableBytes: number };
@@ -125,6 +127,7 @@ export function mapStatus(
     scheduledSnapshotCount: scheduledSnapshots(map).length,
     overdueSnapshot: null,
     isUnfinished: undefined,
+    siteMark: undefined,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },
     mirrors: map.mirrors.map((row) => ({

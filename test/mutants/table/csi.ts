@@ -170,4 +170,31 @@ export const csiMutants: readonly Mutant[] = [
     test: ["csi/ownership", "the controller marks"],
     edits: [["csi/unmarked", "!(await isBoundToFirstClaim(kubernetes, name))", "false"]],
   },
+  {
+    name: "csi.copy-passes",
+    test: ["csi/copies", "a copy of a live Kubernetes"],
+    edits: [["csi/site-mark", "«!siteMark» ||", "true"]],
+  },
+  {
+    name: "csi.live-original-is-silent",
+    test: ["csi/copies", "a copy of a live Kubernetes"],
+    edits: [["csi/site-mark", "«silence.mark === stored» ?", "true"]],
+  },
+  {
+    name: "csi.outage-is-silence",
+    test: ["csi/copies", "an outage is no silence"],
+    edits: [["csi/site-mark", "«await store(stored)»;", "null"]],
+  },
+  {
+    name: "csi.connected-original-is-dead",
+    test: ["csi/copies", "a connected machine"],
+    edits: [
+      ["csi/site-mark", '«await isMachineReady(kubernetes, assignment?.machine ?? "")»', "true"],
+    ],
+  },
+  {
+    name: "csi.drill-deletes-after-succession",
+    test: ["csi/copies", "succeeds a dead"],
+    edits: [["csi/site-mark", "«!mayHaveWriter(each)»", "false"]],
+  },
 ];

@@ -36,8 +36,11 @@ node:
     - { apiGroups: [""], resources: [nodes], verbs: [get] }
     # The UID of this namespace tells one Kubernetes from another.
     - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
+    # This Lease tells a Kubernetes from a copy that has its UID.
+    - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [volumes.cairn], verbs: [get] }
 controller:
   ClusterRole:
+    - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [volumes.cairn], verbs: [get, create, update] }
     - { apiGroups: [""], resources: [nodes], verbs: [get] }
     - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
     - { apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete] }

@@ -26,6 +26,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
   exposedFiles: [],
   settings: undefined,
   failingWebhooks: [],
+  lostClaims: undefined,
   sealGaps: null,
   openPorts: [],
   waiting: undefined,

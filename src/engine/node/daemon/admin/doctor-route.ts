@@ -39,6 +39,7 @@ export function doctorRoute(
   failingWebhooks: () => SentJson<typeof machineSchema>["failingWebhooks"] = () => [],
   start: Pick<StartSettings, "seal" | "presetFiles"> = {},
   settings: () => SentJson<typeof machineSchema>["settings"] = () => undefined,
+  lostClaims: () => Promise<string[]> = async () => [],
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<ProbedPeer[]> | null = null;
@@ -86,6 +87,7 @@ export function doctorRoute(
       logKind: logKind(),
       access: await s3.accessFromSettings(),
       providers,
+      lostClaims: await lostClaims().catch(() => undefined),
       ...waiting,
       ...(read.isDone ? read.result() : NOT_KNOWN),
       answeredMs: Date.now(),

@@ -23,6 +23,7 @@ import { portableConfig } from "../../../config/portable.ts";
 import { accessRulesOf, mustAskForCertificates } from "../../../config/security-config.ts";
 import { settingOf } from "../../../config/settings/table.ts";
 import { witnessPolicyBytes } from "../../../config/witness-config.ts";
+import { volumesWithLostClaims } from "../../../csi/lost-claims.ts";
 import { taskOf, toPromise } from "../../../host/task.ts";
 import type { AdminAccess } from "../../../http/access.ts";
 import { ALIVE, healthAnswer } from "../../../http/health.ts";
@@ -79,6 +80,7 @@ import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { settingsPartsOf } from "./member-routes.ts";
+import { siteMarkHandlers } from "./site-mark-routes.ts";
 import { isTrial } from "./take-over-route.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
 import { listWaiting, longWaits } from "./waiting-route.ts";
@@ -129,6 +131,9 @@ export function adminView(parts: DaemonState): AdminView {
     const access = { caller: call.caller, revisions: view.revisions };
     return handleKvRequest(call.request, askFor(call), parts.requireMember().replica.store, access);
   };
+  const volumes = volumeHandlers((call) =>
+    parts.requireServices("volume service").volumes.answer(call),
+  );
   const way = installWayOf(config.node.dir);
   const reach = new MemberProber(config.node);
   const readiness = new Readiness({
@@ -252,6 +257,7 @@ export function adminView(parts: DaemonState): AdminView {
         () => parts.requests.failingWebhooks(),
         parts.options.starting?.settings,
         () => parts.services?.settings.problems(),
+        async () => await toPromise(volumesWithLostClaims(parts.requireMember().nodeParts)),
       ),
       "GET /waiting": () => listWaiting(parts),
       "GET /overview": ({ request }) => overview(request),
@@ -299,7 +305,8 @@ export function adminView(parts: DaemonState): AdminView {
       "POST /log/promote": ({ body: { epoch, backupquorum, key } }) =>
         parts.requireServices("log").terms.promote({ epoch, backupquorum, key: parseKeySeed(key) }),
       ...replicaHandlers((call) => operatorOf(parts, askFor(call))),
-      ...volumeHandlers((call) => parts.requireServices("volume service").volumes.answer(call)),
+      ...volumes,
+      ...siteMarkHandlers(volumes, () => parts.requireMember().nodeParts),
       ...s3Handlers(
         s3,
         { id: config.node.self.name, fingerprint: fingerprintOf(config.node) },
