@@ -122,8 +122,8 @@ test("a clock that is ahead, another version, and a release below the floor", as
     [/^clocks c its clock is \d\d\.\d s ahead/, /^versions - .* on a, b; cairn 9\.0\.0 on c/],
   );
   await findsBehindProxy(
-    (_, body) => ({ ...body, version: "cairn 0.8.0 (a, b)" }),
-    [/^versions \S+ c runs 0\.8\.0 or older: upgrade every node to 0\.9\.0 first/],
+    (_, body) => ({ ...body, version: "cairn 0.9.0 (a, b)" }),
+    [/^versions \S+ c runs 0\.9\.0 or older: upgrade every node to 0\.10\.0 first/],
   );
 });
 

@@ -73,7 +73,7 @@ const WATCH_NOTICE =
 export const kvList = command({
   name: "kv list",
   summary: "List keys with their versions and values, in key order",
-  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer. All pages are of one revision.\n${WATCH_NOTICE}`,
+  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer. All pages are of one revision, except with --local in a store that has none.\n${WATCH_NOTICE}`,
   args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
   options: [
     {
@@ -117,26 +117,33 @@ export async function listKeys(
   const only = listing.count ? "&only=count" : listing["keys-only"] ? "&only=keys" : "";
   let behind = after === undefined ? "" : `&after=${encodeKey(parseEscapedKey(after))}`;
   let headers: Record<string, string> = {};
-  /** Once the first page is read, this makes the others of its revision. */
-  let pinned: string | null = null;
+  /** The revision to ask for. With 0, a store that has no revisions begins to keep them. */
+  let revision: number | null = null;
+  let isFirst = true;
   let count = 0;
   for (;;) {
     const left = limit > LIMIT_MAX ? "" : `&limit=${limit - count}`;
-    const path = `?${query}${only}${behind}${left}${pinned ?? ""}`;
+    const path = `?${query}${only}${behind}${left}${revision === null ? "" : `&revision=${revision}`}`;
     const cluster = await resolveCluster(ctx.cluster);
     const { body, hasMore, header } = await requestKv(
       cluster,
       { method: "GET", path, headers },
       ctx.timeoutMs,
     );
-    if (pinned === null) {
-      const [readVersion, revision] = ["x-cairn-read-version", "x-cairn-revision"].map(header);
-      pinned = revision === null ? "" : `&revision=${revision}`;
+    const page = parseRows(body);
+    if (isFirst) {
+      const hasPages = hasMore && (page[0]?.count ?? page.length) < limit;
+      if (hasPages && header("x-cairn-revision") === 0 && revision === null && !local) {
+        revision = 0;
+        continue;
+      }
+      isFirst = false;
+      revision = header("x-cairn-revision") || null;
+      const readVersion = header("x-cairn-read-version");
       if (listing["read-version"]) await ctx.answer({ readVersion }, String(readVersion));
       // With --local, the next page may come from a node that lags.
       headers = { "x-cairn-min-version": String(readVersion) };
     }
-    const page = parseRows(body);
     const shown = listing.count ? [] : page.map((row) => shownRow(row, listing));
     await ctx.answer(
       shown.map(({ row }) => row),

@@ -248,3 +248,17 @@ test("another server of the etcd API is copied with its revisions and leases", a
     "BAD_OPTION",
   ]);
 });
+
+test("all pages of a list show one state, also in a store that had no revisions", async () => {
+  await using plain = await new Cluster().open(["--nodes", "1"]);
+  const body = "x".repeat(200);
+  for (const numbers of Iterator.from(Array(2_100).keys()).chunks(100))
+    await Promise.all(
+      numbers.map((at) => fetch(`${plain.admin(0)}/kv/p/${1e4 + at}`, { method: "PUT", body })),
+    );
+  const ran = await shell(
+    "cairn kv list p/ --values-only | { read first; cairn kv put p/12099 new > /dev/null; tail -n 1; }",
+    { folder: plain.bench.folder, env: { CAIRN_CLUSTER: plain.bench.data } },
+  );
+  expect([ran.stdout, ran.stderr]).toEqual([`${body}\n`, ""]);
+});

@@ -54,6 +54,7 @@ export type KvRouteContext = {
       request: KvListRequest,
       client: Pick<HttpRequest, "signal">,
     ): Promise<CollectedRead<ListPage>>;
+    open(): Promise<void>;
     isCurrent(caller: KvCaller): boolean;
     putWithTtl(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
   };
@@ -186,7 +187,10 @@ async function scan(
     countOf(query.get("limit"), "limit") ?? (only === "count" ? COUNTED_MAX : KV_ROWS_MAX);
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
   const prefix = keyIn(request.target, "prefix") ?? NO_KEY;
-  const revision = countOf(query.get("revision"), "revision") ?? undefined;
+  const asked = countOf(query.get("revision"), "revision");
+  // A store that cannot begin its revisions now, as on a full disk, must still be listed.
+  if (asked === 0) await revisions().open().catch(ignoreEngineError);
+  const revision = asked || undefined;
   expectKind(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
   const { parts, result } = await revisions().list(
     { prefix, after, limit, only, revision },
@@ -311,6 +315,10 @@ function tagged(type: string, version: number, readVersion: number): Record<stri
   headers["etag"] = `"${version}"`;
   headers["content-type"] = type;
   return headers;
+}
+
+function ignoreEngineError(error: unknown): void {
+  if (!(error instanceof EngineError)) throw error;
 }
 
 function freshnessOf(query: URLSearchParams, request: HttpRequest): Freshness {
