@@ -232,6 +232,8 @@ export class ChunkCollector {
   *pass(report: CollectReport, options: CollectOptions): Task {
     this.wantsFence = false;
     if (!options.isDryRun) yield* this.discardDrafts();
+    // A new file that this pass deletes would otherwise be counted and watched afterwards.
+    yield* this.watchSealed();
     const { deps, repairer } = this;
     const version = deps.read((rows) => rows.version);
     const collect = (ids: readonly ChunkId[]): Task<unknown> =>
