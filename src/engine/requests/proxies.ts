@@ -60,24 +60,23 @@ function lastStranger(proxies: readonly AddressRange[], entries: readonly string
 }
 
 /**
- * Lists the clients for whom a request says that it was passed on, unless a named proxy has said so. A policy
- * judges them too, since the sender may be a proxy that nobody has named. Each header counts by itself,
- * because a client can send those that its proxy does not set.
+ * Lists every address that a request names on its way, besides the named proxies. A policy judges them too,
+ * since any of them may be the client behind a proxy that nobody has named.
  */
 export function claimedClients(
   proxies: readonly AddressRange[],
-  sender: string,
   header: (name: string) => string | undefined,
 ): string[] {
-  const listed = header("x-forwarded-for")?.split(",");
-  if (listed !== undefined && isAmong(proxies, sender)) return [];
-  const standard = header("forwarded")?.matchAll(/\bfor="?([^;,"]*)/gi);
-  return [
-    listed,
-    header("x-real-ip")?.split(","),
-    standard?.map(([, entry = ""]) => entry).toArray(),
-  ]
-    .flatMap((entries) => (entries && lastStranger(proxies, entries)) ?? [])
+  const standard = header("forwarded")?.matchAll(/\bfor="?([^;,"]*)/gi) ?? [];
+  const lists = [
+    header("x-forwarded-for")?.split(",") ?? [],
+    header("x-real-ip")?.split(",") ?? [],
+    Array.from(standard, ([, entry = ""]) => entry),
+  ];
+  return lists
+    .flatMap((entries) =>
+      entries.length > HOPS_MAX ? UNKNOWN_CLIENT : entries.map((each) => addressIn(each.trim())),
+    )
     .filter((address) => !isAmong(proxies, address));
 }
 

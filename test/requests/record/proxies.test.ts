@@ -78,23 +78,22 @@ test("a relay's word counts only with the proof of the admin token", () => {
   expect(relayedClient(relayedFor("192.0.2.1", ""), null, undefined)).toBeNull();
 });
 
-test("a request claims the last address that is no named proxy, in any of the usual headers", () => {
-  const claimed = (headers: Record<string, string>, sender = "10.0.0.6") =>
-    claimedClients(proxyRangesOf(["10.0.0.5"]), sender, (name) => headers[name]);
+test("a request claims every address that is no named proxy, in any of the usual headers", () => {
+  const claimed = (headers: Record<string, string>) =>
+    claimedClients(proxyRangesOf(["10.0.0.5"]), (name) => headers[name]);
   expect(claimed({})).toEqual([]);
-  expect(claimed({ "x-forwarded-for": "10.1.1.1, 203.0.113.9, 10.0.0.5" })).toEqual([
+  expect(claimed({ "x-forwarded-for": "203.0.113.9, 10.1.1.1, 10.0.0.5" })).toEqual([
     "203.0.113.9",
+    "10.1.1.1",
   ]);
   expect(claimed({ "x-forwarded-for": "10.1.1.1", "x-real-ip": "203.0.113.9" })).toEqual([
     "10.1.1.1",
     "203.0.113.9",
   ]);
   expect(claimed({ forwarded: 'for=10.1.1.1, For="[2001:db8::1]:80";proto=https' })).toEqual([
+    "10.1.1.1",
     "2001:db8::1",
   ]);
   expect(claimed({ "x-forwarded-for": "somebody", "x-real-ip": "10.0.0.5" })).toEqual(["unknown"]);
-  expect(
-    claimed({ "x-forwarded-for": "10.1.1.1", forwarded: "for=192.168.0.1" }, "10.0.0.5"),
-  ).toEqual([]);
-  expect(claimed({ "x-real-ip": "203.0.113.9" }, "10.0.0.5")).toEqual(["203.0.113.9"]);
+  expect(claimed({ "x-forwarded-for": "10.1.1.1,".repeat(100) })).toEqual(["unknown"]);
 });

@@ -437,7 +437,7 @@ export class S3Host {
     const { address, headers } = request;
     const header = (name: string): string | undefined => headers.get(name);
     const client = this.hooks.entrance.forwarded?.(address, header);
-    const claimedAddresses = claimedClients(proxyRangesOf(this.node.proxies), address, header);
+    const claimedAddresses = claimedClients(proxyRangesOf(this.node.proxies), header);
     const sent = claimedAddresses.length === 0 ? request : { ...request, claimedAddresses };
     if (client == null) return sent;
     const scheme = client.isSecure === null ? {} : { isSecure: client.isSecure, tlsVersion: null };
