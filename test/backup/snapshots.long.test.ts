@@ -228,6 +228,20 @@ test("a clone has its snapshots without its origin, and a scheduled snapshot sta
   expect(restored[1]).toMatchObject({ isScheduled: true });
 });
 
+test("a volume gets its schedule back, but a copy does not, since it would lose its old snapshots", async () => {
+  await volume("create nightly --size 1M --snapshot-schedule 1d:1");
+  const from = await quickRepository(join(folder.path, "nightly"));
+  await live.run("backup", "create", "--to", from);
+  await volume("delete nightly --yes");
+  const only = ["backup", "restore", "--from", from, "--only", "volume:nightly"];
+  await live.run(...only, "--reuse-name");
+  await live.run(...only, "--as", "monday");
+  const schedules = ["nightly", "monday"].map(async (name) =>
+    JSON.stringify(await live.admin("GET", `/volumes/${name}`)).includes("1d:1"),
+  );
+  expect(await Promise.all(schedules)).toEqual([true, false]);
+});
+
 test("an interrupted restore goes on at its stage, and takes no write of another stage or rollback", async () => {
   await createWithHistory("stopped");
   const { saved } = await save("stopped");
@@ -246,6 +260,8 @@ test("an interrupted restore goes on at its stage, and takes no write of another
     post("snapshots/s3/restore", { ...end, stage: 2, takenMs: 2 ** 53 - 1 }),
   ).rejects.toThrow("must be a time");
   await expect(post("snapshots/s1/rollback", {})).rejects.toThrow("has not finished");
+  const deleting = live.admin("DELETE", "/volumes/stopped-2/snapshots/s1");
+  await expect(deleting).rejects.toThrow("has not finished");
   let writtenBlocks = 0;
   const restored = await restore(saved, "stopped-2", (bytes) => {
     writtenBlocks += bytes / BLOCK;

@@ -479,8 +479,10 @@ async function restoreOne(ctx: Restoring, { kind, name }: Part): Promise<void> {
     );
   await restoreVolumeLive(
     backup.blobs,
-    // A copy under another name is not the volume that the claim refers to.
-    { ...volume, name: into.name, claim: into.name === name ? volume.claim : undefined },
+    // A copy under another name is not the claim's volume, and a schedule would delete its old snapshots.
+    into.name === name
+      ? volume
+      : { ...volume, name: into.name, claim: undefined, snapshotSchedule: undefined },
     { ...into, reuseName: ctx.options["reuse-name"] },
   );
   await ctx.answer(done, text);

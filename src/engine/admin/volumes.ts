@@ -240,7 +240,10 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       yield* run(call, requireRestored);
       return yield* run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot);
     },
-    "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),
+    *"DELETE /volumes/:name/snapshots/:snapshot"(call) {
+      yield* run(call, requireRestored);
+      return yield* run(call, deleteSnapshot);
+    },
     *"POST /volumes/:name/snapshots/:snapshot/rollback"(call) {
       yield* run(call, requireRestored);
       return yield* run(call, rollBack);
