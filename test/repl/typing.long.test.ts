@@ -43,7 +43,7 @@ describe("input", () => {
     ["kv put k v att=b", "error[PARSE]: kv put: expected `kv put KEY VALUE"],
     ["kv scan limt=3", "error[PARSE]: kv scan: expected `kv scan"],
     ["stauts", "error[PARSE]: unknown verb stauts; did you mean `status`?"],
-    ["kv", "error[PARSE]: kv: expected one of list, status, put, cas, get, delete"],
+    ["kv", "error[PARSE]: kv: expected one of list, status, put, get, delete"],
     ["flush v", "error[PARSE]: unknown verb flush in this world; `world off; world volume`"],
   ])("%j: %s", (line, answer) => {
     expect(last("world sync", line).at(-1)).toStartWith(answer);
