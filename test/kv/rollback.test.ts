@@ -141,6 +141,20 @@ test("a watch gets the changes as one revision, and one on other keys goes on me
   expect(await heard()).toEqual([500]);
 });
 
+test("the keys of a store with a higher revision get a still higher one, unless they are a copy", async () => {
+  const source = benchWith(put("a/1"), put("a/1"), put("a/1", "saved"));
+  const revisionAfter = async (target: string): Promise<number> => {
+    const bench = benchWith(put("b"));
+    const restore = { saved: keysInSnapshot(snapshotOf(source), "a/"), target: utf8(target) };
+    for (const command of await commandsOf(rollbackSteps(restore, livePagesIn(bench, target)), 1n))
+      bench.run(command);
+    finishRestore(bench);
+    expect(valuesIn(bench)).toContain(`${target}1=saved`);
+    return bench.source.state.revision;
+  };
+  expect([await revisionAfter("a/"), await revisionAfter("c/")]).toEqual([1_000_000_005, 3]);
+});
+
 test("a value that does not fit into one version with the one that it replaces is refused", async () => {
   const source = benchWith(put("a", "x".repeat(3 * MIB)));
   const bench = new Bench();

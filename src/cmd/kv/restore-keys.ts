@@ -47,6 +47,8 @@ type KeysRequest = {
   read(prefix: Uint8Array, advance: ReportBytes): SavedKeys | Promise<SavedKeys>;
 };
 
+const AHEAD_NOTICE =
+  "The store's revision rises above the source's, so every watcher of the store must list again.";
 const KUBERNETES_PREFIX = "/registry/";
 const KUBERNETES_ADVICE =
   "Stop kube-controller-manager first, and start it afterwards: it remembers deleted objects, and may delete them again.";
@@ -76,7 +78,7 @@ const underText = (prefix: string): string =>
 function planText(
   plan: KeysPlan,
   { prefix, as = prefix, source }: KeysRequest,
-  keepsRevisions: boolean,
+  { keepsRevisions, isAhead }: Readonly<Record<"keepsRevisions" | "isAhead", boolean>>,
 ): string {
   const lines = (["added", "changed", "deleted"] as const).flatMap((fate) => {
     const { count, examples } = plan[fate];
@@ -94,6 +96,7 @@ function planText(
     keepsRevisions
       ? "The store is empty, so the keys keep their revisions and leases."
       : "Whatever is written there until then is replaced too. Saved keys with a lease do not return.",
+    ...(isAhead && as === prefix ? [AHEAD_NOTICE] : []),
     ...(hasKubernetes ? [KUBERNETES_ADVICE] : []),
   ].join("\n");
 }
@@ -129,7 +132,8 @@ export async function restoreKeys(
   const { dbSizeInUse = 0 } = await requestEtcd(cluster, "maintenance/status", {}, options);
   const { nodes } = await requestCluster(cluster, "GET /overview", timeoutMs);
   mustHaveRoom(plan.rowBytes, Number(dbSizeInUse), nodes);
-  if (!(await ctx.confirm(planText(plan, request, keepsRevisions)))) return;
+  const isAhead = saved.revision > revisionOf(found);
+  if (!(await ctx.confirm(planText(plan, request, { keepsRevisions, isAhead })))) return;
   // The keys are compared anew, since the question may have waited for longer than the history lasts.
   const steps = keepsRevisions ? importSteps(restore) : rollbackSteps(restore, live());
   const revision = await sendKeys(steps, restoreSender(cluster, timeoutMs), progress("sending"));

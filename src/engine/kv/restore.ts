@@ -30,7 +30,7 @@ export const ABANDONED_MS = 120_000;
 export const REVISION_MAX = 2 ** 50;
 /** The byte limit for one command's keys. With the rows that repeat each key, they fit in one version. */
 const STAGE_BYTES_MAX = 3.5 * 1_024 * 1_024;
-/** The switch of an import passes the source's revision by this much, since its clients may have seen later ones. */
+/** A switch to another store's keys passes the source's revision by this much, since its clients may have seen later ones. */
 export const REVISION_LEAD = 1_000_000_000;
 
 const done = ({ state }: ProposalDraft, more = false): KvResult => ({
@@ -187,11 +187,15 @@ function stageLease(
 
 function switchToImport(draft: ProposalDraft, restore: KvRestore): void {
   mustHaveNoKeys(draft);
+  passSource(draft, restore);
+  markSwitch(draft, restore, rowKeys.restored);
+}
+
+function passSource(draft: ProposalDraft, { sourceRevision }: KvRestore): void {
   draft.writeEvents();
   // The revision that is left out has no event, which ends every watch as a compaction does.
-  const revision = Math.max(draft.state.revision + 2, restore.sourceRevision + REVISION_LEAD);
+  const revision = Math.max(draft.state.revision + 2, sourceRevision + REVISION_LEAD);
   draft.state = { ...draft.state, revision, compacted: revision };
-  markSwitch(draft, restore, rowKeys.restored);
 }
 
 /** Switches once the staged keys cover every write since the comparison, which may take several commands. */
@@ -200,6 +204,8 @@ function switchToRollback(draft: ProposalDraft, restore: KvRestore, begun: KvRol
   const rollback = followWrites(draft, restore, begun);
   setRestore(draft, { ...restore, rollback });
   if (rollback.next <= draft.state.revision) return;
+  // The keys come from another store, whose clients would wait here for revisions that they have seen.
+  if (restore.sourceRevision > draft.state.revision && !restore.isCopy) passSource(draft, restore);
   beginRollbackEvent(draft);
   markSwitch(draft, { ...restore, rollback }, rowKeys.rolledBack);
 }

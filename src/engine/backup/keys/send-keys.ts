@@ -66,11 +66,18 @@ type Payload<Kind> = Omit<RestoreCommand & { kind: Kind }, "id">;
 export type RestoreSteps = AsyncIterable<RestoreStep> | Iterable<RestoreStep>;
 export type RestoreStep = Payload<"restore-begin"> | Payload<"restore-stage">;
 
+const beginningOf = ({ saved, target }: KeysRestore, comparedAt: number | null): RestoreStep => ({
+  kind: "restore-begin",
+  prefix: target,
+  sourceRevision: saved.revision,
+  isCopy: !equalBytes(saved.prefix, target),
+  comparedAt,
+});
+
 /** Yields the steps that import saved keys. If every key of the source is imported, so is every lease. */
 export function* importSteps(restore: KeysRestore): Generator<RestoreStep> {
   const { saved, target: prefix } = restore;
-  const isCopy = !equalBytes(saved.prefix, prefix);
-  yield { kind: "restore-begin", prefix, sourceRevision: saved.revision, isCopy, comparedAt: null };
+  yield beginningOf(restore, null);
   for (const entries of stepsOf(restoredEntries(restore))) {
     const ids = new Set(entries.map(({ lease }) => lease).filter((lease) => lease !== 0n));
     yield { kind: "restore-stage", entries, leases: Array.from(ids, saved.leaseOf) };
@@ -94,10 +101,9 @@ export async function* rollbackSteps(
   live: AsyncIterable<LivePage> | Iterable<LivePage>,
 ): AsyncGenerator<RestoreStep> {
   const comparison = new KeyComparison(restore);
-  const begin = { prefix: restore.target, sourceRevision: 0, isCopy: false };
   for await (const { keys, revision } of live) {
     // Repeating it tells the leader that the client is alive, while no key differs.
-    yield { kind: "restore-begin", ...begin, comparedAt: revision };
+    yield beginningOf(restore, revision);
     yield* differenceSteps(comparison.with(keys));
   }
   yield* differenceSteps(comparison.added());
