@@ -75,6 +75,11 @@ const emptyPrefix = (option: string): EngineError =>
 const underText = (prefix: string): string =>
   prefix === "" ? "" : ` under ${JSON.stringify(prefix)}`;
 
+function noteOnLeases(saved: SavedKeys): string {
+  const [leased] = saved.entries();
+  return leased === undefined ? "" : " that has no lease";
+}
+
 function planText(
   plan: KeysPlan,
   { prefix, as = prefix, source }: KeysRequest,
@@ -111,19 +116,22 @@ export async function restoreKeys(
   const [from, target] = [prefixIn(prefix), prefixIn(as)];
   const progress = createBackupProgress(ctx);
   const saved = await request.read(from, progress("reading"));
-  const [first] = saved.entries();
-  if (first === undefined)
-    throw new EngineError("NOT_FOUND", `${source} has no key${underText(prefix)}`, {
-      hint:
-        prefix === ""
-          ? "the store is left as it is"
-          : "a prefix is the literal beginning of keys, without a star; `cairn kv delete --prefix PREFIX` empties one",
-    });
   const { timeoutMs } = ctx;
   const options = { timeoutMs, mayRepeat: true };
   const anyKey = { ...prefixBounds(new Uint8Array(0)), keys_only: true, limit: 1 };
   const found = await requestEtcd(cluster, "kv/range", anyKey, options);
   const keepsRevisions = isImport(saved, listIn(found, "kvs").length, revisionOf(found));
+  if (!Iterator.from(saved.entries()).some(({ lease }) => keepsRevisions || lease === 0n))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${source} has no key${underText(prefix)}${noteOnLeases(saved)}`,
+      {
+        hint:
+          prefix === ""
+            ? "the store is left as it is"
+            : "a prefix is the literal beginning of keys, without a star; `cairn kv delete --prefix PREFIX` empties one",
+      },
+    );
   const restore = { saved, target };
   const live = () => livePagesOf(cluster, target, timeoutMs);
   const plan = keepsRevisions
