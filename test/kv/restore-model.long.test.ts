@@ -338,8 +338,8 @@ test("every reader sees the keys from before a restore or from after it", async 
     for (const [name, count] of Object.entries(run.counts)) counts[name] += count;
   }
   expect(Math.min(...Object.values(counts))).toBeGreaterThan(seedCount);
-}, 600_000);
+});
 
 test("no node shows a mix of two restores, through simulated faults", () => {
   expect(runRestoreSeeds(2)).toMatchObject({ isOk: true });
-}, 120_000);
+});

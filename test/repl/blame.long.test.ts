@@ -136,7 +136,6 @@ test.each(KINDS)(
     const counts = Array.from({ length: SEED_COUNT }, (_, seed) => checkStory(kind, prng(seed)));
     expect(Math.max(...counts)).toBeGreaterThan(0);
   },
-  120_000,
 );
 
 test.each(KINDS)("in `world $world`, faults that never strike are not blamed", (kind) => {
@@ -232,7 +231,7 @@ test("whatif leaves out what an earlier command has left to do, unless its verbs
   const places = placesOf("kv put k 1");
   expect(places[0]).toBe("a→b paxos.begin");
   expect(places.filter((name) => !name.includes("paxos."))).toEqual([]);
-}, 60_000);
+});
 
 test("a crash is not blamed for a key whose lease has expired, though it moves the version", () => {
   const session = new InMemory("world sync; kv put k v ttl=5s; crash a; run 20s; kv get k at=b");

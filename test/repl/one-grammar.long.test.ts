@@ -24,38 +24,34 @@ test.each([
   ["world volume; write v", "b", "c"],
   ["world table; put x 2500", "b", "c"],
   ["world node", "b", "c"],
-])(
-  "%s: each verb that takes a node does for a list what it does for each",
-  (world, one, two) => {
-    const { scenario, say, isRefused } = open(world);
-    const start = `goto ${parseCalls(world).length}`;
-    const answerTo = (line: string) => {
-      say(start);
-      return say(line);
-    };
-    let triedCount = 0;
-    for (const { name, usages, example } of scenario.verbs()) {
-      const slots = usages.join(" ");
-      // These compare two nodes, or take a list in one call.
-      if (!/NODE(?!S)/.test(slots) || /NODE NODE|NODE,?…/.test(slots)) continue;
-      const words = example.split(" ");
-      const at = words.findIndex((word) => /^([a-dp]|s1|w1)$/.test(word));
-      const lineFor = (nodes: string) =>
-        at < 0
-          ? `${example} ${/\b(at|via|node)=NODE/.test(slots) ? "node=" : ""}${nodes}`
-          : words.with(at, nodes).join(" ");
-      const apart = answerTo(`${lineFor(one)}; ${lineFor(two)}`);
-      if (isRefused()) continue; // the example has no place for these nodes
-      const hasError = apart.some((line) => line.startsWith("error["));
-      const together = answerTo(lineFor(`${one},${two}`));
-      expect([name, scenario.failures.filter(({ code }) => code === "PARSE")]).toEqual([name, []]);
-      if (!hasError) expect([name, ...together]).toEqual([name, ...apart]);
-      triedCount++;
-    }
-    expect(triedCount).toBeGreaterThan(8);
-  },
-  120_000,
-);
+])("%s: each verb that takes a node does for a list what it does for each", (world, one, two) => {
+  const { scenario, say, isRefused } = open(world);
+  const start = `goto ${parseCalls(world).length}`;
+  const answerTo = (line: string) => {
+    say(start);
+    return say(line);
+  };
+  let triedCount = 0;
+  for (const { name, usages, example } of scenario.verbs()) {
+    const slots = usages.join(" ");
+    // These compare two nodes, or take a list in one call.
+    if (!/NODE(?!S)/.test(slots) || /NODE NODE|NODE,?…/.test(slots)) continue;
+    const words = example.split(" ");
+    const at = words.findIndex((word) => /^([a-dp]|s1|w1)$/.test(word));
+    const lineFor = (nodes: string) =>
+      at < 0
+        ? `${example} ${/\b(at|via|node)=NODE/.test(slots) ? "node=" : ""}${nodes}`
+        : words.with(at, nodes).join(" ");
+    const apart = answerTo(`${lineFor(one)}; ${lineFor(two)}`);
+    if (isRefused()) continue; // the example has no place for these nodes
+    const hasError = apart.some((line) => line.startsWith("error["));
+    const together = answerTo(lineFor(`${one},${two}`));
+    expect([name, scenario.failures.filter(({ code }) => code === "PARSE")]).toEqual([name, []]);
+    if (!hasError) expect([name, ...together]).toEqual([name, ...apart]);
+    triedCount++;
+  }
+  expect(triedCount).toBeGreaterThan(8);
+});
 
 test.each([
   [

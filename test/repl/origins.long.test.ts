@@ -104,7 +104,6 @@ test.each([
     }
     expect(askedCount).toBeGreaterThan(6 * seedCount * services.length);
   },
-  120_000,
 );
 
 test.each([

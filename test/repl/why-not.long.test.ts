@@ -79,7 +79,6 @@ test.each(WORLDS)(
     });
     expect(timedCount + helpedCount).toBeGreaterThan(2);
   },
-  240_000,
 );
 
 test("garbage goes after the stated wait, or at once by the stated line", () => {
@@ -88,7 +87,7 @@ test("garbage goes after the stated wait, or at once by the stated line", () => 
     [expect.stringMatching(/^run 7\dm until=COLLECTED$/)],
     ["gc"],
   ]);
-}, 240_000);
+});
 
 const PAUSED =
   "world sync nodes=3 profile=seed chunk-keys=8 keep=10 last=34 laggard=c(12); start c; sync pause c --after clear; run 2s show=none";
@@ -106,13 +105,9 @@ test.each([
     "BALANCED",
     "start b",
   ],
-])(
-  "after `%s`, %s needs `%s`",
-  (story, condition, line) => {
-    expect(waysIn(expectWays([story], condition)!).at(-1)?.[0]).toBe(line);
-  },
-  120_000,
-);
+])("after `%s`, %s needs `%s`", (story, condition, line) => {
+  expect(waysIn(expectWays([story], condition)!).at(-1)?.[0]).toBe(line);
+});
 
 test.each([
   ["why not repaird x", "did you mean repaired?"],

@@ -35,7 +35,7 @@ test("a restart looks at a sample, and at all chunks if the oldest, the newest o
   expect(touchedByRestart([ids[5]!, ids[1_200]!])).toBe(MANY);
   expect(touchedByRestart([ids.at(-2)!, ids[1_200]!])).toBe(MANY);
   expect(touchedByRestart(ids.slice(1_150, 1_162))).toBe(MANY);
-}, 120_000);
+});
 
 test("a node that has lost all its files finds that out, although its oldest and newest chunks are rows", () => {
   const bench = new Background();
@@ -64,7 +64,7 @@ test("a node that has lost all its files finds that out, although its oldest and
     });
   bench.until(() => isReady(bench));
   expect(bench.cluster.chunksAt(C).ids()).toEqual(expect.arrayContaining(files));
-}, 120_000);
+});
 
 /** The node c has lost all its chunks, and has fetched most of them. */
 function refilling(): Background {
@@ -90,14 +90,14 @@ test("a refill tells its progress, and after a crash goes on where it was, befor
   bench.until(() => isReady(bench), 600_000);
   expect(visitedCount).toBeWithin(1, MANY * 0.7);
   expect(bench.cluster.chunksAt(C).ids().length).toBe(MANY);
-}, 120_000);
+});
 
 test("a refill begins again if copies that it had fetched are gone after a restart", () => {
   const bench = refilling();
   bench.restart(C, idsOf(bench).slice(0, 2));
   bench.until(() => isReady(bench), 600_000);
   expect(bench.cluster.chunksAt(C).ids().length).toBe(MANY);
-}, 120_000);
+});
 
 test("the walk is due by the date, and after a crash goes on where it was", () => {
   const bench = many();
@@ -118,7 +118,7 @@ test("the walk is due by the date, and after a crash goes on where it was", () =
   expect(bench.cluster.chunksAt(C).isIntact({ id: ids[1_300]!, size: 1_500, holders: [] })).toBe(
     true,
   );
-}, 120_000);
+});
 
 test("the walk reads faster where one stream would need over half its period", () => {
   const counts = [0, 1e12, 20e12, 1e16].map((bytes) => scrubStreamCount(bytes, 7 * DAY_MS));
@@ -153,7 +153,7 @@ test("the others rest while a node is down, and it fetches what it missed from b
   expect(bench.cluster.versionAt(A) - version).toBeLessThan(100);
   for (const id of [A, B])
     expect(bench.at(id).table.store.traffic.readBytes).toBeGreaterThan(200 * 1_500);
-}, 120_000);
+});
 
 test("a lost chunk is tried again alone", () => {
   const bench = new Background();
@@ -194,4 +194,4 @@ test("a node with a data disk takes no further sample until S3 changes, and one 
   expect(touchedInPeriod()).toBe(0);
   bench.fill("new", 1);
   expect(touchedInPeriod()).toBe(9);
-}, 120_000);
+});
