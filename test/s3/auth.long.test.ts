@@ -76,6 +76,7 @@ const NEEDS: Readonly<Record<string, string>> = {
   "PUT /bucket?notification": "a",
   "GET /bucket?events": "l",
   "POST /bucket?cairn-skip": "a",
+  "GET /bucket?cairn-removals": "w",
   "POST /bucket?cairn-watermark": "w",
   ...Object.fromEntries(
     ["PUT", "GET", "POST", "DELETE"].map((method) => [`${method} /bucket?cairn-subscription`, "a"]),

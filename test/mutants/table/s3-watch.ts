@@ -97,6 +97,27 @@ export const watchMutants: readonly Mutant[] = [
     "false",
   ]),
   deletionBug("refill-revives", "a refill does not", ["«source?.isRecentEcho !== true»", "true"]),
+  deletionBug("successor-deletion-undone", "what a successor deletes", [
+    "«facts.removed.length > 0»",
+    "false",
+  ]),
+  deletionBug("trial-deletion-sent", "what a successor deletes", [
+    "subscriber.copy === null || «!isOfTrial(change)»",
+    "true",
+  ]),
+  deletionBug("trial-deletion-stays", "what a successor deletes", [
+    "&& «!isOfTrial(each)»",
+    "true",
+  ]),
+  deletionBug("unseen-write-deleted", "its own lost write", [
+    "«facts.removed.includes(source.etag)»",
+    "true",
+  ]),
+  deletionBug("late-deletion-missed", "behind many changes", ["hasMore: «next < count»", "false"]),
+  deletionBug("saved-deletion-counts", "waits in the backup", [
+    "«versionOf(each.stamp) >= history»",
+    "true",
+  ]),
   deletionBug("moved-site-is-new", "at another address", [
     "«await findMoved(source, target)»",
     "null",

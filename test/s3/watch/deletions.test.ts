@@ -62,6 +62,97 @@ test("a restored site gets the deletions since its backup, and sends only what n
   expect(await east.read(".cairn-kept/k")).toBe("k#");
 });
 
+/** Two sites whose copies have stopped. East has been restored, and both sites had written the `names`. */
+async function restored(names: string[], sinceBackup = async (_sites: Site[]) => {}) {
+  const world = await linked(BOTH_WAYS);
+  const [east, west] = world.sites;
+  for (const name of names) await Promise.all([put(east, `e-${name}`), put(west, `w-${name}`)]);
+  await world.rest();
+  const restore = east.backUp();
+  await sinceBackup(world.sites);
+  await world.rest();
+  for (const copy of world.copies) copy.kill();
+  restore();
+  /** Starts one copy, and the other when that has done what it can. */
+  const resume = async (first: number): Promise<void> => {
+    await restart(world.copies[first]);
+    await compared(world.copies[first]);
+    await turns(200);
+    await restart(world.copies[1 - first]);
+    await world.rest();
+  };
+  return Object.assign(world, { resume });
+}
+
+const ORDERS = [
+  ["its own copy", 0],
+  ["the copy to it", 1],
+] as const;
+
+test.each(ORDERS)(
+  "what a successor deletes is deleted everywhere, and what a trial deletes nowhere, if %s starts first",
+  async (_, first) => {
+    using world = await restored(["tried", "gone", "changed"]);
+    const [east] = world.sites;
+    east.setTrial(true);
+    await east.user("DELETE", "e-tried");
+    await east.user("DELETE", "w-tried");
+    await put(east, "k", "tried");
+    await east.user("DELETE", "k");
+    await put(east, "of-trial");
+    east.setTrial(false);
+    for (const key of ["e-changed", "w-changed"]) await put(east, key, "changed");
+    for (const key of ["e-changed", "w-changed", "e-gone", "w-gone"])
+      await east.user("DELETE", key);
+    await world.resume(first);
+    for (const site of world.sites)
+      expect(keysOf(site)).toEqual(["anchor", "e-tried", "k", "of-trial", "w-tried"]);
+    expect(await east.read("k")).toBe("k#");
+  },
+);
+
+test.each(ORDERS)(
+  "a successor's deletion wins over its own lost write, but not over the other site's, if %s starts first",
+  async (_, first) => {
+    using world = await restored(["k"], async ([east, west]) => {
+      await put(east, "e-k", "lost");
+      await put(west, "w-k", "unseen");
+    });
+    const [east, west] = world.sites;
+    for (const key of ["e-k", "w-k"]) await east.user("DELETE", key);
+    await world.resume(first);
+    for (const site of world.sites) expect(keysOf(site)).toEqual(["anchor", "k", "w-k"]);
+    const kept = [west.read(".cairn-kept/e-k"), east.read(".cairn-kept/w-k.not-deleted")];
+    expect(await Promise.all([east.read("w-k"), ...kept])).toEqual(["unseen#", "lost#", "#"]);
+  },
+);
+
+test("a refill finds a deletion behind many changes, and still brings what only the other site has", async () => {
+  using world = await restored(["k"], async ([, west]) => void (await put(west, "newer")));
+  const [east] = world.sites;
+  for (let count = 0; count < 300; count++) await put(east, "k", String(count));
+  await east.user("DELETE", "w-k");
+  await world.resume(1);
+  for (const site of world.sites) expect(keysOf(site)).toEqual(["anchor", "e-k", "k", "newer"]);
+});
+
+test("a deletion that waits in the backup does not keep out an object that was stored again", async () => {
+  using world = await linked(BOTH_WAYS);
+  const [[east, west], [there, back]] = [world.sites, world.copies];
+  there.kill();
+  await east.user("DELETE", "k");
+  const restore = east.backUp();
+  await restart(there);
+  await world.rest();
+  await put(west, "k");
+  await world.rest();
+  for (const copy of world.copies) copy.kill();
+  restore();
+  await restart(back);
+  await compared(back);
+  expect(keysOf(east)).toEqual(["anchor", "k"]);
+});
+
 test("a backup's waiting change that never arrived is sent after the restore", async () => {
   using world = await linked(BOTH_WAYS);
   const [[east, west], [there]] = [world.sites, world.copies];

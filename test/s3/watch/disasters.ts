@@ -66,6 +66,7 @@ class Run implements Disposable {
     }
     if (this.copies.length === 2) await this.restoreObjects(this.pick(this.sites));
     if (this.mirrors) await this.restoreAfterDeletions(this.pick(this.sites));
+    if (this.mirrors) await this.deleteAfterRestore(this.pick(this.sites));
   }
 
   [Symbol.dispose](): void {
@@ -265,6 +266,31 @@ class Run implements Disposable {
     await this.restart(late);
     await this.calm();
     expect([...this.context, names()]).toEqual([...this.context, expected]);
+  }
+
+  /** A site is restored as a trial and takes over. Only what it deletes after that is gone, once its copies run again. */
+  private async deleteAfterRestore(site: Site): Promise<void> {
+    this.story.push(`restore ${site.bucket} before deletions`);
+    for (const key of KEYS) await this.write(this.pick(this.sites), key);
+    await this.rest();
+    for (const copy of this.copies) copy.kill();
+    site.backUp()();
+    const before = ownKeysOf(site);
+    const [tried, deleted] = [this.pick(KEYS), KEYS.filter(() => this.below(2) === 0)];
+    site.setTrial(true);
+    if (!deleted.includes(tried)) await site.user("DELETE", tried);
+    site.setTrial(false);
+    for (const key of deleted) await this.write(site, key, true);
+    for (const copy of this.below(2) === 0 ? this.copies : this.copies.toReversed()) {
+      this.isRough = false;
+      await this.restart(copy);
+      this.isRough = true;
+      await turns(this.below(200));
+    }
+    await this.calm();
+    const expected = before.filter(([key]) => !deleted.includes(key));
+    for (const each of this.sites)
+      expect([...this.context, ownKeysOf(each)]).toEqual([...this.context, expected]);
   }
 
   private async empty(site: Site): Promise<void> {

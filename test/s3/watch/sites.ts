@@ -13,6 +13,7 @@ import { Watch } from "../../../src/engine/client/watch/watch.ts";
 import { Future } from "../../../src/engine/host/task.ts";
 import { RELEASE_FORMAT } from "../../../src/engine/paxos/cluster/finalized.ts";
 import { addToOverlay } from "../../../src/engine/paxos/services/overlay.ts";
+import { putRestored } from "../../../src/engine/paxos/services/restored.ts";
 import { findBucket } from "../../../src/engine/s3/api/call.ts";
 import { identityOf } from "../../../src/engine/s3/metadata/feed/copies.ts";
 import { feedOf, subscriberLags } from "../../../src/engine/s3/metadata/feed/read.ts";
@@ -97,6 +98,13 @@ export class Site extends Bench {
       addToOverlay(master.layer, ++master.version, [...rows.ops(), passed]);
       this.beforeCommit();
     };
+  }
+
+  /** Makes the site a trial, or lets it take over. */
+  setTrial(isTrial: boolean): void {
+    const old = { ids: [], vkeys: [], admins: [], logs: [], publicUrls: [] };
+    const { master } = this;
+    addToOverlay(master.layer, ++master.version, [putRestored({ old, isTrial, saved: null })]);
   }
 
   /** The ETag of each key. */

@@ -57,6 +57,7 @@ function* allFacts(): Generator<Facts> {
       isSourceLater: hasBoth && source.writtenMs === 20 ? BOTH : [hasBoth && source.writtenMs > 20],
       outbox: [null, "empty", "waiting", "behind", "elsewhere"],
       wasReceived: target === null ? BOTH : [false],
+      removed: target === null ? [[], ["s"], ["older"]] : [[]],
     });
     for (const each of found)
       for (const options of OPTIONS)
@@ -68,6 +69,8 @@ function* allFacts(): Generator<Facts> {
 const WRITES: readonly Verdict[] = ["amend", "follow", "displace", "revive"];
 const isOwn = ({ target }: Facts): boolean => ["source", "earlier"].includes(target.origin);
 const isNamed = ({ replaced }: Facts): boolean => replaced.some(({ etag }) => etag === "t");
+const isRefillOfRemoved = ({ reason, last, removed }: Facts): boolean =>
+  reason === "refill" && last === null && removed.length > 0;
 
 /** Whether the source has had this very write, or has made a change after it. */
 const isOlder = ({ source, target, last, replaced, isSourceLater }: Facts): boolean =>
@@ -124,8 +127,16 @@ const RULES: Record<string, (facts: Facts, verdict: Verdict) => boolean> = {
       (facts.target === null
         ? !["waiting", null].includes(facts.outbox)
         : facts.target.origin === "source")),
-  "only a change can meet a deletion in the target": (facts, verdict) =>
-    verdict !== "revive" || (facts.reason === "change" && facts.target === null),
+  "only a change, or a refill that knows of one, can meet a deletion in the target": (
+    facts,
+    verdict,
+  ) =>
+    verdict !== "revive" ||
+    ((facts.reason === "change" || isRefillOfRemoved(facts)) && facts.target === null),
+  "a refill brings back nothing that the restored target has had and removed": (facts, verdict) =>
+    !isRefillOfRemoved(facts) ||
+    !(facts.removed.includes("s") || facts.source?.isEcho) ||
+    verdict === "none",
   "the table asks once, and never on the common path": ({ outbox, source, reason }, verdict) =>
     verdict !== "ask" || (outbox === null && (source.isEcho || ["check", "gap"].includes(reason))),
   "a comparison brings back nothing that the target has had, while a deletion may be on its way": (
@@ -141,6 +152,7 @@ const RULES: Record<string, (facts: Facts, verdict: Verdict) => boolean> = {
     facts.source?.isEcho !== false ||
     facts.target !== null ||
     facts.wasReceived ||
+    (isRefillOfRemoved(facts) && facts.removed.includes("s")) ||
     facts.reason === "check" ||
     ["ask", "follow", "revive"].includes(verdict),
   "the source's later object always reaches its own earlier copy": (facts, verdict) =>

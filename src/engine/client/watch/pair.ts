@@ -35,6 +35,7 @@ import {
   objectIn,
   type WatchedPlace,
 } from "./place.ts";
+import { Removals } from "./removals.ts";
 import { SourceNote } from "./source-note.ts";
 import { type Facts, type TargetObject, type Verdict, verdictOf } from "./verdict.ts";
 import type { Watermark } from "./watermark.ts";
@@ -80,6 +81,7 @@ export class Pair {
   readonly note: SourceNote;
   private readonly plan: PairPlan;
   private readonly kept: Kept;
+  private readonly removals: Removals;
 
   constructor(plan: PairPlan) {
     this.plan = plan;
@@ -87,6 +89,7 @@ export class Pair {
     const encryption = plan.headers[ENCRYPTION];
     const headers = { ...this.marks.ofChange([]), ...(encryption && { [ENCRYPTION]: encryption }) };
     this.kept = new Kept(plan.target, plan.signal, headers);
+    this.removals = new Removals(plan.source, plan.target);
     this.note = new SourceNote(plan.target, this.marks, headers);
   }
 
@@ -114,6 +117,7 @@ export class Pair {
         : [];
     const ofAlike = updates.length > 0 ? "attributes" : "none";
     const ofUnlike = both !== null && hasSameData(both.wants, both.has) ? "headers" : "data";
+    const isRefilled = evidence.reason === "refill" && wants !== null && has === null;
     const facts: Facts = {
       ...evidence,
       source: wants && {
@@ -127,6 +131,7 @@ export class Pair {
       isSourceLater: both !== null && isLater(both.wants, both.has),
       outbox: null,
       wasReceived: false,
+      removed: isRefilled ? await this.removals.of(name) : [],
       deletesExtra,
       overwrites,
       isAccepted: acceptedSource === this.marks.ownId,

@@ -34,6 +34,8 @@ export type Facts = Evidence & {
   readonly outbox: "empty" | "waiting" | "behind" | "elsewhere" | null;
   /** The target's watermark covers the source's object. It comes with `outbox`. */
   readonly wasReceived: boolean;
+  /** In a refill, the ETags that a target which lacks the object has removed under its name since its restore. */
+  readonly removed: readonly string[];
   readonly deletesExtra: boolean;
   readonly overwrites: boolean;
   /** The operator has named this source with `--new-source`. */
@@ -73,6 +75,9 @@ export function verdictOf(facts: Facts): Verdict {
   if (target !== null && isUnsent(facts, target) && !facts.isSourceLater) return "wait";
   // A target that is filled again has lost its own objects, and its changes wait for their return.
   const isRefill = reason === "refill" && facts.last === null;
+  // A write that the restored site has never seen wins over its deletion, like any concurrent one.
+  if (isRefill && target === null && facts.removed.length > 0)
+    return facts.removed.includes(source.etag) || source.isEcho ? "none" : "revive";
   const objection = onAbsence(facts) ?? (isRefill ? null : onReturn(facts));
   if (objection !== null) return objection;
   if (target === null) return wasDeletedInTarget(facts) ? "revive" : "follow";

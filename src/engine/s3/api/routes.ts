@@ -30,7 +30,7 @@ import { ifSetting } from "./buckets/if-setting.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./buckets/list.ts";
 import { SETTING_OPERATIONS } from "./buckets/setting-operations.ts";
 import type { S3Operation } from "./call.ts";
-import { exchangeWatermark } from "./events/copies.ts";
+import { exchangeWatermark, listRemovals } from "./events/copies.ts";
 import { listen } from "./events/listen.ts";
 import { getNotification, putNotification } from "./events/rules.ts";
 import {
@@ -173,6 +173,7 @@ export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
       acknowledge,
     ),
     "POST /bucket?cairn-skip": route("SkipChange", "PutBucketNotification", skipChange),
+    "GET /bucket?cairn-removals": route("ListRemovals", "any", listRemovals),
     "POST /bucket?cairn-watermark": route("ExchangeWatermark", "any", exchangeWatermark),
     "DELETE /bucket?cairn-subscription": route(
       "DeleteSubscription",

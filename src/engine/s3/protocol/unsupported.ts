@@ -12,10 +12,10 @@ export const OWNER_ID = "cairn";
 const OBJECT_SUBRESOURCES = `acl annotation attributes cairn-proof lambdaArn legal-hold renameObject
   restore retention select select-type tagging torrent`;
 const BUCKET_SUBRESOURCES = `abac accelerate analytics cairn-access cairn-audit cairn-grants cairn-skip cairn-usage cors
-  cairn-subscription cairn-watermark delete encryption intelligent-tiering inventory lifecycle location logging
-  metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics
-  notification object-lock ownershipControls policy policyStatus publicAccessBlock replication
-  requestPayment session uploads versioning versions website`;
+  cairn-removals cairn-subscription cairn-watermark delete encryption intelligent-tiering inventory
+  lifecycle location logging metadataConfiguration metadataInventoryTable metadataJournalTable
+  metadataTable metrics notification object-lock ownershipControls policy policyStatus
+  publicAccessBlock replication requestPayment session uploads versioning versions website`;
 const MINIO_SUBRESOURCES = `events minio-inventory qos qos-metrics replication-check
   replication-metrics replication-reset replication-reset-cancel replication-reset-status`;
 const OF_OBJECTS: ReadonlySet<string> = new Set(OBJECT_SUBRESOURCES.split(/\s+/));

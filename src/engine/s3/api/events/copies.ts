@@ -13,11 +13,13 @@ import {
   hasUnsentChange,
   identityOf,
   isBehind,
+  isOfTrial,
   isSentElsewhere,
   isUnsent,
   markIn,
   markOf,
   PEER_HEADER,
+  type RemovalPage,
   STAMP_HEADER,
   TRIAL_HEADER,
   UNSENT_HEADER,
@@ -28,16 +30,18 @@ import {
   WRITTEN_HEADER,
   watcherNames,
 } from "../../metadata/feed/copies.ts";
-import { feedOf } from "../../metadata/feed/read.ts";
+import { changesFrom, feedOf, subscribersIn } from "../../metadata/feed/read.ts";
 import { watermarkOf } from "../../metadata/feed/watermarks.ts";
 import { keepsWatermarks } from "../../metadata/format.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
-import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
+import { type Bucket, type ObjectVersion, versionOf } from "../../metadata/schema.ts";
 import { S3Error } from "../../protocol/errors.ts";
-import type { S3Response } from "../../protocol/request.ts";
+import { parseS3Count, type S3Response } from "../../protocol/request.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
 import { NO_CONTENT } from "../objects/attributes.ts";
+import { jsonResponse } from "../own-operations.ts";
+import { visibleChanges } from "./reader.ts";
 
 const identityHeaders = (rows: S3Rows, bucket: Bucket): Record<string, string> => ({
   [BUCKET_HEADER]: identityOf(bucket),
@@ -116,6 +120,32 @@ export function* exchangeWatermark(call: S3Call): Task<S3Response> {
     yield* call.commit({ kind: "set-watermark", ...call.inBucket, copyId, stamp: Number(stamp) });
   const stored = call.read((rows) => watermarkOf(rows, bucket, copyId));
   return { ...NO_CONTENT(), headers: { [WATERMARK_HEADER]: String(stored) } };
+}
+
+/** Answers with a page of what the bucket has removed since its last restore, and has yet to send to the copy's source. */
+export function listRemovals(call: S3Call): S3Response {
+  const { bucket, query, headers } = call;
+  const [prefix, peer] = [query.get("prefix") ?? "", headers.get(PEER_HEADER) ?? ""];
+  new Permissions(call).require({ action: "PutObject", key: prefix });
+  const { page, next, count, history } = call.read((rows) => {
+    const count = feedOf(rows, bucket.id)?.count ?? 0;
+    const cursors = subscribersIn(rows, bucket.id, ["subscription"]).flatMap(({ copy, cursor }) =>
+      copy?.target === peer ? cursor : [],
+    );
+    const from = Math.max(
+      parseS3Count("from", query.get("from")) ?? 0,
+      Math.min(count, ...cursors),
+    );
+    const page = changesFrom(rows, bucket.id, from);
+    return { page, next: (page.at(-1)?.seq ?? from - 1) + 1, count, history: rows.history() };
+  });
+  const made = page.filter(
+    (each) => each.key.startsWith(prefix) && versionOf(each.stamp) >= history && !isOfTrial(each),
+  );
+  const removals = visibleChanges(call, "ListBucket", made).flatMap(({ key, replaced, via }) =>
+    replaced ? { key, etag: replaced, via: via ?? [] } : [],
+  );
+  return jsonResponse({ removals, next, hasMore: next < count } satisfies RemovalPage);
 }
 
 /** A command's `via`. It is null in a bucket without a feed, whose leader may be too old to read it. */

@@ -6,7 +6,7 @@
 import { utf8 } from "../../../base/bytes.ts";
 import type { Task } from "../../../host/task.ts";
 import { planSkip } from "../../feed/skip.ts";
-import { WATERMARK_HEADER } from "../../metadata/feed/copies.ts";
+import { isOfTrial, WATERMARK_HEADER } from "../../metadata/feed/copies.ts";
 import { isStopped, type Leftover, storedFailure } from "../../metadata/feed/failure.ts";
 import {
   changesFrom,
@@ -123,6 +123,7 @@ export function* readSubscription(call: S3Call): Task<S3Response> {
     const next = (page.at(-1)?.seq ?? cursor - 1) + 1;
     const changes = visibleChanges(call, "ListBucketVersions", page)
       .filter(({ event }) => event !== GAP_EVENT && event !== START_EVENT)
+      .filter((change) => subscriber.copy === null || !isOfTrial(change))
       .map((change) => ({ ...shownChange(change), position: positionOf(subscriber, change.seq) }));
     const isGap = ({ event, key }: NumberedChange): boolean =>
       event === GAP_EVENT || (event === START_EVENT && key === subscriber.name);

@@ -5,7 +5,7 @@
 import type { S3Rows } from "../rows.ts";
 import type { Bucket, ObjectVersion } from "../schema.ts";
 import { changesFrom, feedOf, GAP_EVENT, START_EVENT, subscribersIn } from "./read.ts";
-import { changeRow, feedKeys, PLACE_COUNT_MAX, type Subscriber } from "./schema.ts";
+import { type Change, changeRow, feedKeys, PLACE_COUNT_MAX, type Subscriber } from "./schema.ts";
 
 /** The header of a copy's writes, which holds a `CopyMark`. An object keeps it, but passes it to no copy. */
 export const MARK_HEADER = "x-cairn-copy";
@@ -105,6 +105,17 @@ export function isSentElsewhere(
   );
   return !targets.includes(peer) && targets.some((each) => each !== OTHER_STORE);
 }
+
+/** A trial's changes have this in place of the places that they came through. No copy gets them. */
+export const IN_TRIAL = "trial";
+export const isOfTrial = ({ via }: Pick<Change, "via">): boolean => via?.[0] === IN_TRIAL;
+
+/** The objects that a page of changes has deleted or replaced, and the number of the change after it. */
+export type RemovalPage = {
+  readonly removals: readonly { key: string; etag: string; via: readonly string[] }[];
+  readonly next: number;
+  readonly hasMore: boolean;
+};
 
 /** The source of the copy that asks. */
 export type CopyPeer = { readonly identity: string; readonly history: string | null };

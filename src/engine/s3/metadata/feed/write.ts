@@ -15,7 +15,7 @@ import {
   stampOf,
   versionIdOf,
 } from "../schema.ts";
-import { markOf } from "./copies.ts";
+import { IN_TRIAL, markOf } from "./copies.ts";
 import { currentSubscriber, feedOf, gapIn, START_EVENT, subscribersIn } from "./read.ts";
 import {
   ALL_BUCKETS,
@@ -78,6 +78,7 @@ export function recordChange(
       const mark = replaced && markOf(replaced);
       if (mark) headers.push({ name: REPLACED_HEADER, value: String(mark.writtenMs) });
     }
+    const places = via ?? (version.stamp === stamp ? (markOf(version)?.via ?? null) : null);
     append(rows, feed, head, {
       event,
       bucket: bucketName,
@@ -90,7 +91,7 @@ export function recordChange(
       versionId: bucket.versioning === "" ? "" : versionIdOf(version),
       headers,
       by: trail.by,
-      via: via ?? (version.stamp === stamp ? (markOf(version)?.via ?? null) : null),
+      via: rows.isTrial() ? [IN_TRIAL] : places,
     });
   }
 }
