@@ -231,22 +231,26 @@ test.each([
   for (const site of sites) expect(keysOf(site)).toEqual(["anchor", "missed"]);
 });
 
-test("a refill does not bring back what its target has sent and deleted since", async () => {
-  using world = await linked(BOTH_WAYS);
-  const [[east, west], [there, back]] = [world.sites, world.copies];
-  const restore = west.backUp();
-  await put(west, "lost");
-  await world.rest();
-  there.kill();
-  restore();
-  await put(west, "brief");
-  await until(() => east.etags.has("brief"));
-  back.kill();
-  await west.user("DELETE", "brief");
-  await restart(there);
-  await compared(there);
-  expect(keysOf(west)).toEqual(["anchor", "k", "lost"]);
-});
+test.each(["restored", "rebuilt"])(
+  "a refill does not bring back what its %s target has sent and deleted since",
+  async (how) => {
+    using world = await linked(BOTH_WAYS);
+    const [[east, west], [there, back]] = [world.sites, world.copies];
+    const restore = west.backUp();
+    await put(west, "lost");
+    await world.rest();
+    there.kill();
+    if (how === "restored") restore();
+    else west.rebuild();
+    await put(west, "brief");
+    await until(() => east.etags.has("brief"));
+    back.kill();
+    await west.user("DELETE", "brief");
+    await restart(there);
+    await compared(there);
+    expect(keysOf(west)).toEqual(["anchor", "k", "lost"]);
+  },
+);
 
 test("a watermark does not cover what other options had left out", async () => {
   using world = await linked(RING);
