@@ -20,6 +20,9 @@ const MASKS: readonly Mask[] = [
   [ANY, /(?<=127\.0\.0\.1:)\d+/g, "<port>"],
   [/repl .*--from/, /(?<=root )[0-9a-f]{64}$/g, "<root>"],
 
+  // A store's revisions begin at its version, which background work raises too.
+  [/backup restore .*--only kv/, /(?<=^restored .* at revision )\d+$/g, "<revision>"],
+
   // Times.
   [ANY, /\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d{3})?|(?<="timeMs":)\d{13}/g, "<time>"],
   [ANY, /\b(\d+m )?\d+(\.\d+)?( s| seconds?|s)\b/g, "<duration>"],
